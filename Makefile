@@ -299,7 +299,7 @@ quick-python: setup-python cli ## Build the CLI, and install the Python client i
 
 PREFIX ?= /usr/local
 .PHONY: install-swift-lib
-install-swift-lib: setup-build ## The native library of the Swift package, into PREFIX
+install-swift-lib: ## The native library of the Swift package, into PREFIX
 	scripts/swift.sh install release "$(patsubst ~/%,$(HOME)/%,$(PREFIX))"
 
 .PHONY: rocksdb

@@ -4,6 +4,7 @@
 // Node's own: the global one may be a browser's, as with jsdom and in Electron, or a test's.
 const { clearInterval, setImmediate, setInterval } = require('node:timers')
 const gets = require('./gets.cjs')
+const { log } = require('./log.cjs')
 const native = require('./native.cjs')
 const { Parcel } = require('./parcel.cjs')
 const { AnnuletError } = require('./values.cjs')
@@ -69,6 +70,7 @@ function deliver() {
     release(call)
     settle(call, isDone ? call.resolve : (error) => fail(call, error), shown)
   }
+  log(port.takeLogs())
 }
 
 /**

@@ -8,6 +8,7 @@ const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
 const { called, connecting, entries, key, keys, options, value, words } = require('./given.cjs')
 const { amount64, duration, encoded, json, size } = require('./given.cjs')
 const { Lock, acquired } = require('./lock.cjs')
+const { setLogger } = require('./log.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
 const { Watch } = require('./watch.cjs')
 
@@ -17,6 +18,8 @@ const writing = options('ttlMs', 'expiresAtMs', 'context', 'level', 'timeoutMs',
 const deleting = options('context', 'level', 'timeoutMs', 'signal')
 const touching = options('ttlMs', 'expiresAtMs', 'level', 'timeoutMs', 'signal')
 const condition = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'signal')
+const updating = options('ttlMs', 'expiresAtMs', 'keepTtl', 'timeoutMs', 'signal')
+const filling = options('ttlMs', 'locks', 'waitMs', 'level', 'timeoutMs', 'signal')
 const plain = options('timeoutMs', 'signal')
 const scanning = options('prefix', 'pageEntries', 'cursor', 'level', 'timeoutMs', 'signal')
 const watching = options('level', 'signal')
@@ -34,6 +37,7 @@ const creating = options(
   'evict',
   'cache',
   'regions',
+  'ifAbsent',
   'signal',
 )
 const setting = options(
@@ -206,6 +210,23 @@ class Bucket {
     return given(found.finish(merged), read.entry)
   }
 
+  async getOrCompute(of, compute, given) {
+    const options = filling(given)
+    const { ttlMs, locks, waitMs, level, timeoutMs, signal } = options
+    called('compute', compute)
+    signal?.throwIfAborted()
+    const fill = this.#native.beginFill(key(of), ttlMs, locks, waitMs, level, timeoutMs)
+    try {
+      const hit = this.#isCached ? shown(fill.hit(), read.entry) : null
+      const found = hit ?? (await run(asRead, options, read.entry, (id) => fill.value(port, id)))
+      if (found !== null) return found
+      const computed = value(await awaited(compute(), signal))
+      return await run(asRead, options, read.filled, (id) => fill.commit(port, id, computed))
+    } finally {
+      fill.leave()
+    }
+  }
+
   exists(of, given) {
     return run(reading, given, read.flag, (id, { level, timeoutMs, stale }) =>
       this.#native.exists(id, key(of), level, timeoutMs, stale),
@@ -288,10 +309,10 @@ class Bucket {
   }
 
   putIfVersion(of, stored, version, given) {
-    return run(condition, given, read.written, (id, { ttlMs, expiresAtMs, timeoutMs }) => {
+    return run(updating, given, read.written, (id, { ttlMs, expiresAtMs, timeoutMs, keepTtl }) => {
       const [at, bytes] = [key(of), value(stored)]
       words('a version', version)
-      return this.#native.putIfVersion(id, at, bytes, version, ttlMs, expiresAtMs, timeoutMs)
+      this.#native.putIfVersion(id, at, bytes, version, ttlMs, expiresAtMs, timeoutMs, keepTtl)
     })
   }
 
@@ -309,13 +330,13 @@ class Bucket {
   }
 
   async update(of, change, given) {
-    const options = condition(given)
+    const options = updating(given)
     const { ttlMs, expiresAtMs, timeoutMs } = options
     const at = key(of)
     called('change', change)
     const step = (show, start) => run(asRead, options, show, start)
     const steps = await step(read.handle, (id) =>
-      this.#native.beginUpdate(id, at, ttlMs, expiresAtMs, timeoutMs),
+      this.#native.beginUpdate(id, at, ttlMs, expiresAtMs, timeoutMs, options.keepTtl),
     )
     for (;;) {
       const found = await step(read.entry, (id) => steps.value(port, id))
@@ -428,6 +449,7 @@ class Client {
         options.evict,
         options.cache,
         options.regions,
+        options.ifAbsent,
       )
     })
   }
@@ -515,5 +537,6 @@ module.exports = {
   counterAdd,
   counterTotal,
   setElements,
+  setLogger,
   setOf,
 }

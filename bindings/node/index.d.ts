@@ -84,6 +84,8 @@ export declare class AnnuletError extends Error {
    * strong bucket: call `Bucket.resolve` first.
    */
   readonly retryable: boolean
+  /** The cause, such as `quota`, `node_full` or `out_of_scope`. Releases may add others. */
+  readonly reason: string | null
   /** The id of a write with an unknown outcome in a strong bucket, for `Bucket.resolve`. */
   readonly opId: string | null
 }
@@ -287,6 +289,23 @@ export interface DeleteOptions extends LevelOptions {
 export interface TouchOptions extends LevelOptions, ExpiryOptions {}
 export interface ConditionOptions extends TimedOptions, ExpiryOptions {}
 
+export interface UpdateOptions extends ConditionOptions {
+  /**
+   * An existing value keeps its expiry time, and `ttlMs` applies only to a new key. Otherwise the
+   * write replaces that time, so without a TTL the value becomes permanent.
+   */
+  keepTtl?: boolean | undefined
+}
+
+export interface FillOptions extends LevelOptions {
+  /** The TTL of a computed value. The default is the bucket's. */
+  ttlMs?: number | undefined
+  /** The name of a strong bucket, so that usually only one of all clients computes. */
+  locks?: string | undefined
+  /** How long to wait for other computations before computing too, by default 10 seconds. */
+  waitMs?: number | undefined
+}
+
 export interface MultiOptions {
   /**
    * Reject with the first error in key order, instead of returning errors among the results. The
@@ -351,6 +370,8 @@ export interface CreateBucketOptions extends CallOptions {
   evict?: boolean | undefined
   /** A size in bytes. It sets `maxBytes`, `evict` and the other defaults that suit a cache. */
   cache?: number | undefined
+  /** Return an existing bucket of this name and mode, unchanged. */
+  ifAbsent?: boolean | undefined
   /** The home regions: the bucket is stored only there. The default is every region. */
   regions?: readonly string[] | undefined
 }
@@ -481,6 +502,15 @@ export declare function setElements(value: Uint8Array | null | undefined): Buffe
  */
 export declare function setOf(elements: Iterable<Key>): Buffer
 
+/** The part of `console`, pino or winston that receives the client's events. */
+export interface ClientLogger {
+  warn(message: string): void
+  info?(message: string): void
+}
+
+/** Sets the logger of all clients; `null` discards events. Warnings otherwise go to `console`. */
+export declare function setLogger(logger: ClientLogger | null): void
+
 /** A client of one cluster. */
 export declare class Client implements AsyncDisposable {
   private constructor()
@@ -570,6 +600,18 @@ export declare class Bucket {
     resolve: (values: Buffer[]) => Value | Promise<Value>,
     options?: LevelOptions,
   ): Promise<Entry | null>
+  /**
+   * Returns the entry of a key in an `lww` bucket. A miss stores the result of `compute`.
+   *
+   * Concurrent misses of this client share one computation, and a put or delete meanwhile wins. In
+   * an outage the value is computed and returned, with an empty `version`. The timeout applies to
+   * each read and write, and not to `compute`.
+   */
+  getOrCompute(
+    key: Key,
+    compute: () => Value | Promise<Value>,
+    options?: FillOptions,
+  ): Promise<Entry>
   /** Returns whether a key has an unexpired value, without transferring the value. */
   exists(key: Key, options?: ReadOptions): Promise<boolean>
   /**
@@ -619,12 +661,7 @@ export declare class Bucket {
    * Stores a value in a strong bucket only if the key has this version (compare-and-set). Rejects
    * with `Conflict`, and changes nothing, if the key has another version or is absent.
    */
-  putIfVersion(
-    key: Key,
-    value: Value,
-    version: string,
-    options?: ConditionOptions,
-  ): Promise<Written>
+  putIfVersion(key: Key, value: Value, version: string, options?: UpdateOptions): Promise<Written>
   /**
    * Stores a value in a strong bucket only if the key is absent or has expired. Rejects with
    * `Conflict`, and changes nothing, if the key has a value.
@@ -647,7 +684,7 @@ export declare class Bucket {
   update(
     key: Key,
     change: (value: Buffer | null) => Value | null | Promise<Value | null>,
-    options?: ConditionOptions,
+    options?: UpdateOptions,
   ): Promise<Written | null>
   /**
    * Determines whether a write with an unknown outcome was applied in a strong bucket.

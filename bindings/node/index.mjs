@@ -21,5 +21,6 @@ export const {
   counterAdd,
   counterTotal,
   setElements,
+  setLogger,
   setOf,
 } = require('./index.cjs')

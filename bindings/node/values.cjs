@@ -20,6 +20,7 @@ class AnnuletError extends Error {
     this.code = code
     this.outcome = outcome
     this.retryable = parcel.flag()
+    this.reason = parcel.maybe(text)
     this.opId = parcel.maybe(text)
   }
 
@@ -152,6 +153,7 @@ module.exports = {
     counts: list(count),
     entries: each(maybe(entry)),
     entry: maybe(entry),
+    filled: entry,
     flag,
     handle,
     list: list(bytes),

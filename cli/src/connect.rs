@@ -130,6 +130,7 @@ impl Session {
             level: self.target.level,
             timeout: self.target.timeout,
             ttl: ttl.unwrap_or_default(),
+            keep_ttl: false,
             context: None,
         }
     }

@@ -1,6 +1,6 @@
 //! Exit codes and error messages.
 
-use annulet::{ErrorKind, OpId, Outcome};
+use annulet::{ErrorKind, OpId, Outcome, Reason};
 use annulet_gateway::StartError;
 use serde_json::{Value, json};
 use std::fmt;
@@ -41,6 +41,7 @@ pub(crate) struct Failure {
     /// The id of a write to a strong bucket, with which its outcome can be queried.
     op_id: Option<OpId>,
     retryable: bool,
+    reason: Option<Reason>,
 }
 
 impl Failure {
@@ -54,6 +55,7 @@ impl Failure {
             outcome: None,
             op_id: None,
             retryable: false,
+            reason: None,
         }
     }
 
@@ -142,6 +144,7 @@ impl Failure {
             "outcome": self.outcome.map(Outcome::as_str),
             "op_id": self.op_id.as_ref().map(OpId::to_string),
             "retryable": self.retryable,
+            "reason": self.reason.map(Reason::as_str),
         })
     }
 }
@@ -166,6 +169,7 @@ impl From<annulet::Error> for Failure {
             outcome: error.outcome(),
             op_id: error.op_id().copied(),
             retryable: error.is_retryable(),
+            reason: error.reason(),
         }
     }
 }
@@ -208,7 +212,7 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
             "the write may have been applied: read the key before you retry"
         }
         ErrorKind::Conflict => "read the key again and retry if the write still applies",
-        ErrorKind::Unavailable if error.message().contains(NO_NODE_REACHED) => {
+        ErrorKind::Unavailable if error.reason() == Some(Reason::Unreachable) => {
             "start the nodes, or check the network and the profile, and then retry"
         }
         ErrorKind::Unavailable => {
@@ -220,11 +224,11 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
              more time"
         }
         ErrorKind::Timeout => "retry, or raise --timeout",
-        ErrorKind::Overloaded if error.message().contains(DISK_FULL) => {
+        ErrorKind::Overloaded if error.reason() == Some(Reason::NodeFull) => {
             "find the full nodes with `annulet cluster status`, then add disk space or delete keys \
              (full nodes still accept deletes)"
         }
-        ErrorKind::Overloaded if error.message().contains(QUOTA_REACHED) => {
+        ErrorKind::Overloaded if error.reason() == Some(Reason::Quota) => {
             "check the bucket's usage with `annulet bucket list`"
         }
         ErrorKind::Overloaded => "retry later with lower concurrency",
@@ -236,14 +240,6 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
         _ => return None,
     })
 }
-
-/// Identifies a full disk in a node's error message. It has no error kind of its own, because
-/// programs treat it like any other temporary refusal.
-const DISK_FULL: &str = "disk is full";
-/// Identifies a client that reached no node at all.
-const NO_NODE_REACHED: &str = "the cluster cannot be reached";
-/// Identifies an exhausted bucket quota in the same way.
-pub(crate) const QUOTA_REACHED: &str = "has reached its quota";
 
 #[cfg(test)]
 mod tests {
@@ -285,12 +281,11 @@ mod tests {
 
     #[test]
     fn full_disks_and_busy_nodes_get_different_advice() {
-        let advice = |message: &str| {
-            let error = annulet::Error::new(ErrorKind::Overloaded, message);
+        let advice = |reason: Option<Reason>| {
+            let error = annulet::Error::new(ErrorKind::Overloaded, "why").with_reason(reason);
             Failure::from(error).advice.unwrap()
         };
-        let refused = "server 1: this server's disk is full: it takes deletes only";
-        assert!(advice(refused).contains("add disk space"));
-        assert!(advice("server 1: its queues are full").contains("lower concurrency"));
+        assert!(advice(Some(Reason::NodeFull)).contains("add disk space"));
+        assert!(advice(None).contains("lower concurrency"));
     }
 }

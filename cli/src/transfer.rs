@@ -9,7 +9,6 @@ pub(crate) mod state;
 
 use crate::commands::cluster::status::counted;
 use crate::failure::Failure;
-use crate::failure::QUOTA_REACHED;
 use crate::{confirm, output};
 use clap::ValueEnum;
 use std::io::IsTerminal;
@@ -62,9 +61,9 @@ fn confirm_intent(warning: Option<&str>, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a bucket's quota refused a write. Only the message distinguishes this from overload.
+/// Whether a bucket's quota refused a write.
 fn is_over_quota(error: &annulet::Error) -> bool {
-    error.message().contains(QUOTA_REACHED)
+    error.reason() == Some(annulet::Reason::Quota)
 }
 
 /// The most problems that are reported individually. The rest are only counted.

@@ -5,6 +5,7 @@
 //! - `basic`: one key; `multi`: many keys; `scanning`: all keys
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
+//! - `fill`: gets that compute a missing value
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
@@ -14,6 +15,7 @@
 
 mod basic;
 mod breaker;
+pub(crate) mod fill;
 mod gateway;
 pub(crate) mod increment;
 #[cfg(feature = "json")]
@@ -56,6 +58,7 @@ use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
+pub use fill::FillOptions;
 pub use increment::IncrementOptions;
 pub use lock::{Lock, LockOptions};
 pub use raw_entry::RawEntry;
@@ -289,7 +292,9 @@ impl Bucket {
             Ok(Err(error)) => Err(error),
             Err(_) => {
                 let why = format!(
-                    "{unknown} in the cached view, and the lookup timed out after {limit_ms} ms"
+                    "the cached view has no bucket `{}`, and the lookup timed out after \
+                     {limit_ms} ms",
+                    self.name
                 );
                 Err(Error::new(ErrorKind::Timeout, why))
             }
@@ -502,6 +507,10 @@ impl Bucket {
         if has_context {
             start.expect(Mode::Siblings, "`context`").map_err(refused)?;
         }
+        if options.keep_ttl && value.is_some() && condition == Condition::Always {
+            let why = "`keep_ttl` requires `update` or a conditional put";
+            return Err(refused(Error::new(ErrorKind::InvalidInput, why)));
+        }
         let mode = start.bucket().mode;
         let is_strong = mode == Mode::Strong || condition != Condition::Always;
         // Before any wait, so that timestamps are in the order of the calls.
@@ -593,6 +602,8 @@ pub(crate) struct Read {
     pub(crate) value: Option<Bytes>,
     /// The value's metadata; `None` if the key is absent or expired.
     pub(crate) live: Option<Live>,
+    /// In an `lww` bucket, the newest timestamp, also of a tombstone or an expired value.
+    stamp: Option<Stamp>,
 }
 
 /// The metadata of an unexpired value.
@@ -606,7 +617,8 @@ fn found(ReadDone { head, value, live }: ReadDone) -> Read {
         version: head.version.to_string(),
         expires_at_ms: expires_at_ms(&head),
     });
-    Read { value, live }
+    let stamp = head.map(|head| head.version.stamp);
+    Read { value, live, stamp }
 }
 
 fn written(done: &WriteDone) -> Written {
@@ -630,7 +642,7 @@ fn read_operation(
     })
 }
 
-fn entry(Read { value, live }: Read) -> Option<Entry> {
+fn entry(Read { value, live, .. }: Read) -> Option<Entry> {
     Some(plain_entry(value?, live?))
 }
 

@@ -1,6 +1,7 @@
 //! The client: connecting, closing and querying the status of nodes.
 
 use crate::bucket::Bucket;
+use crate::bucket::fill::turns::Fills;
 use crate::bucket::increment::IncrementQueues;
 use crate::bucket::near_cache::own_writes::NearCaches;
 use crate::bucket::route::gather::Gather;
@@ -65,6 +66,7 @@ struct Inner {
     shared: Arc<Shared>,
     gather: Gather,
     increments: IncrementQueues,
+    fills: Arc<Fills>,
     near_caches: NearCaches,
 }
 
@@ -194,6 +196,7 @@ impl Client {
             shared,
             gather: Gather::default(),
             increments: IncrementQueues::default(),
+            fills: Arc::default(),
             near_caches: NearCaches::default(),
         });
         Self {
@@ -529,6 +532,10 @@ impl Client {
 
     pub(crate) fn increments(&self) -> &IncrementQueues {
         &self.inner.increments
+    }
+
+    pub(crate) fn fills(&self) -> &Arc<Fills> {
+        &self.inner.fills
     }
 
     pub(crate) fn near_caches(&self) -> &NearCaches {

@@ -82,8 +82,8 @@
 //!   from `Entry::default()` and set its fields.
 //! - The option structs that implement `Default` may gain fields: [`Config`], [`ConnectOptions`],
 //!   [`ReadOptions`], [`WriteOptions`], [`ScanOptions`], [`IncrementOptions`], [`LockOptions`],
-//!   [`BucketChanges`], [`admin::BucketSpec`] and [`admin::MemberChanges`]. Build them with
-//!   `..Default::default()`, as below, so that a new field breaks nothing.
+//!   [`FillOptions`], [`BucketChanges`], [`admin::BucketSpec`] and [`admin::MemberChanges`]. Build
+//!   them with `..Default::default()`, as below, so that a new field breaks nothing.
 //! - All other exhaustive structs and enums, such as [`Written`], [`BucketOptions`] and
 //!   [`BucketPolicy`], are frozen. New types are added beside them.
 //!
@@ -156,14 +156,16 @@ pub use annulet_coordinator::strong::Resolved;
 #[doc(inline)]
 pub use annulet_coordinator::strong::increment::Count;
 #[doc(inline)]
-pub use annulet_coordinator::{Error, ErrorKind, OpId, Outcome, Result};
+pub use annulet_coordinator::{Error, ErrorKind, OpId, Outcome, Reason, Result};
 #[doc(inline)]
 pub use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 #[doc(inline)]
 pub use annulet_protocol::level::Level;
 #[doc(inline)]
 pub use annulet_protocol::siblings::merges::{Counter, Merge, MergeError, Set, Writers};
-pub use bucket::{Bucket, Committed, IncrementOptions, Lock, LockOptions, Merging, Update};
+pub use bucket::{
+    Bucket, Committed, FillOptions, IncrementOptions, Lock, LockOptions, Merging, Update,
+};
 /// The type of keys and values in results, from the `bytes` crate.
 #[doc(no_inline)]
 pub use bytes::Bytes;

@@ -70,6 +70,9 @@ pub struct WriteOptions {
     pub timeout: Option<Duration>,
     /// The value's time to live.
     pub ttl: Ttl,
+    /// In an update or a conditional put, an existing value keeps its expiry time, and `ttl`
+    /// applies only to a new key. Other puts refuse it.
+    pub keep_ttl: bool,
     /// In a `siblings` bucket, the context from an earlier read or write of this key. The write
     /// replaces the values that the context covers; an empty context covers none. Without a
     /// context, a put adds a sibling, and a delete reads the key first.

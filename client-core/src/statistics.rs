@@ -117,6 +117,12 @@ counters! {
     near_cache_hits,
     /// Gets that a near cache could not answer. Concurrent misses of a key count as one read.
     near_cache_misses,
+    /// Calls of `get_or_compute` that found a value at once.
+    fill_hits,
+    /// Calls of `get_or_compute` that computed a value, or waited for one.
+    fill_misses,
+    /// Computations that those misses started.
+    fills,
 }
 
 pub(crate) fn add(counter: &AtomicU64, count: usize) {

@@ -1,6 +1,6 @@
 //! Responses, and the HTTP status of each error.
 
-use annulet::{Error, ErrorKind, OpId, Outcome};
+use annulet::{Error, ErrorKind, OpId, Outcome, Reason};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{self, HeaderName, HeaderValue};
@@ -57,6 +57,7 @@ pub struct Refusal {
     status: StatusCode,
     kind: &'static str,
     message: String,
+    reason: Option<Reason>,
     outcome: Option<Outcome>,
     op_id: Option<Box<OpId>>,
     retryable: bool,
@@ -68,6 +69,7 @@ impl Refusal {
             status,
             kind,
             message: message.into(),
+            reason: None,
             outcome: None,
             op_id: None,
             retryable: status == StatusCode::REQUEST_TIMEOUT,
@@ -89,12 +91,9 @@ impl Refusal {
         self
     }
 
-    /// Turns a 502 into 403 if the cluster accepts the certificate, but not for this request. Both
-    /// cases have one error kind, so only the node's message distinguishes them.
+    /// Turns a 502 into 403 if the cluster accepts the certificate, but not for this request.
     pub fn forbidden_if_out_of_scope(mut self) -> Self {
-        let reasons = ["does not permit access to bucket", "permits only reading"];
-        let is_out_of_scope = reasons.iter().any(|reason| self.message.contains(reason));
-        if self.status == StatusCode::BAD_GATEWAY && is_out_of_scope {
+        if self.status == StatusCode::BAD_GATEWAY && self.reason == Some(Reason::OutOfScope) {
             self.status = StatusCode::FORBIDDEN;
         }
         self
@@ -103,6 +102,7 @@ impl Refusal {
     pub fn to_json(&self) -> serde_json::Value {
         json!({ "error": {
             "kind": self.kind,
+            "reason": self.reason.map(Reason::as_str),
             "message": self.message,
             "outcome": self.outcome.map(Outcome::as_str),
             "op_id": self.op_id.as_deref().map(OpId::to_string),
@@ -124,6 +124,7 @@ impl Refusal {
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         Self {
+            reason: error.reason(),
             outcome: error.outcome(),
             op_id: error.op_id().copied().map(Box::new),
             retryable: error.is_retryable(),

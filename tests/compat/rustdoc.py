@@ -21,6 +21,7 @@ OPTIONS = {
     "BucketSpec",
     "Config",
     "ConnectOptions",
+    "FillOptions",
     "MemberChanges",
     "ReadOptions",
     "ScanOptions",

@@ -25,7 +25,7 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-@pytest.fixture(scope="module", params=PYTHON + NODE)
+@pytest.fixture(scope="module", params=[*PYTHON, *NODE, "axum"])
 def framework(request):
     return request.param
 
@@ -36,6 +36,8 @@ def site(framework, cluster, tmp_path_factory):
     program = [sys.executable, Path(__file__).with_name("sites.py")]
     if framework in NODE:
         program = ["node", ROOT / "bindings/node/test/adapters/scenario-site.mjs"]
+    if framework == "axum":
+        program = [Build.current().binary.with_name("annulet-session-site")]
 
     @cache
     def start(name="first", *, lifetime=LIFETIME, interval=600, timeout_ms=30_000):

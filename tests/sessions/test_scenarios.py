@@ -14,8 +14,8 @@ from harness import NODES, wait_for
 LOGOUT = ("logout", None)
 BUY = ("set", {"cart": ["tent"]})
 ADA = {"user": "Ada"}
-# Django does not extend an unchanged session.
-NOT_RENEWING = "django"
+# These do not extend an unchanged session.
+NOT_RENEWING = ("django", "axum")
 slow_steps = pytest.mark.parametrize("steps", [[], [BUY]], ids=["unchanged", "changed"])
 
 
@@ -104,8 +104,8 @@ def test_a_slow_request_leaves_the_cookie_of_a_newer_login(site, framework, step
     with browser.slowly(site(), *steps):
         browser.visit(site("second"), LOGOUT)
         browser.visit(site("second"), ("login", "Grace"))
-    # These two write the cookie whatever the store says, as the manual explains.
-    is_replaced = framework == "fastify-store" or (framework == "express" and steps)
+    # These write the cookie whatever the store says, as the manual explains.
+    is_replaced = framework == "fastify-store" or (framework in ("express", "axum") and steps)
     assert browser.visit(site()) == ({} if is_replaced else {"user": "Grace"})
 
 
@@ -139,7 +139,7 @@ def test_no_session_ends_before_its_lifetime_has_passed(site, framework, bucket)
     began = time.time()
     browser = logged_in(site())
     (key,) = bucket.scan()
-    spare = 0 if framework == NOT_RENEWING else 600
+    spare = 0 if framework in NOT_RENEWING else 600
     assert began - 2 < bucket.get(key).expires_at - LIFETIME - spare < time.time() + 2
     # Express renews its cookie only with `rolling`, and then on every request.
     assert browser.cookie_expires > began - 2 + LIFETIME + spare * (framework != "express")
@@ -155,7 +155,7 @@ def test_parallel_requests_renew_a_session_once(site, framework, bucket):
             requests.callback(lambda: expiries.add(bucket.get(key).expires_at))
             requests.enter_context(browser.slowly(site()))
     (expiry,) = expiries
-    assert (expiry > began + LIFETIME) == (framework != NOT_RENEWING)
+    assert (expiry > began + LIFETIME) == (framework not in NOT_RENEWING)
 
 
 def test_an_idle_session_ends(site, bucket):

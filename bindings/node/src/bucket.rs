@@ -28,6 +28,12 @@ pub struct Update {
     update: facade::Update,
 }
 
+/// The steps of a `getOrCompute`.
+#[napi]
+pub struct Fill {
+    fill: facade::Fill,
+}
+
 /// The siblings that `getMerged` has read.
 #[napi]
 pub struct Merging {
@@ -101,6 +107,7 @@ fn writing<'a>(
         timeout_ms,
         ttl_ms,
         expires_at_ms,
+        keep_ttl: false,
         context: None,
     }
 }
@@ -155,6 +162,27 @@ impl Bucket {
         let options = reading(level.as_ref(), timeout_ms, false);
         self.port
             .begin(id, self.bucket.begin_merge(bytes_of(key), options));
+    }
+
+    #[napi]
+    pub fn begin_fill(
+        &self,
+        key: Key<'_>,
+        ttl_ms: Option<f64>,
+        locks: Option<String>,
+        wait_ms: Option<f64>,
+        level: Option<String>,
+        timeout_ms: Option<f64>,
+    ) -> Fill {
+        let options = facade::FillOptions {
+            ttl_ms,
+            locks,
+            wait_ms,
+            level,
+            timeout_ms,
+        };
+        let fill = self.bucket.begin_fill(bytes_of(key), options);
+        Fill { fill }
     }
 
     #[napi]
@@ -291,8 +319,12 @@ impl Bucket {
         ttl_ms: Option<f64>,
         expires_at_ms: Option<f64>,
         timeout_ms: Option<f64>,
+        keep_ttl: bool,
     ) {
-        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
+        let options = WriteOptions {
+            keep_ttl,
+            ..writing(None, timeout_ms, ttl_ms, expires_at_ms)
+        };
         let key = bytes_of(key);
         let value = copied(value);
         self.port
@@ -340,8 +372,12 @@ impl Bucket {
         ttl_ms: Option<f64>,
         expires_at_ms: Option<f64>,
         timeout_ms: Option<f64>,
+        keep_ttl: bool,
     ) {
-        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
+        let options = WriteOptions {
+            keep_ttl,
+            ..writing(None, timeout_ms, ttl_ms, expires_at_ms)
+        };
         self.port
             .begin(id, self.bucket.begin_update(bytes_of(key), options));
     }
@@ -517,6 +553,29 @@ impl Update {
     #[napi]
     pub fn commit(&self, port: &Port, id: u32, value: Option<&[u8]>) {
         port.begin(id, self.update.commit(value.map(copied)));
+    }
+}
+
+#[napi]
+impl Fill {
+    #[napi]
+    pub fn hit<'env>(&self, env: &'env Env) -> Result<Vec<Unknown<'env>>> {
+        encoded(env, self.fill.hit())
+    }
+
+    #[napi]
+    pub fn value(&self, port: &Port, id: u32) {
+        port.begin(id, self.fill.value());
+    }
+
+    #[napi]
+    pub fn commit(&self, port: &Port, id: u32, value: &[u8]) {
+        port.begin(id, self.fill.commit(copied(value)));
+    }
+
+    #[napi]
+    pub fn leave(&self) {
+        self.fill.leave();
     }
 }
 

@@ -135,6 +135,7 @@ impl Client {
         evict: Option<bool>,
         cache: Option<f64>,
         regions: Option<Vec<String>>,
+        if_absent: bool,
     ) {
         let options = BucketOptions {
             mode,
@@ -149,6 +150,7 @@ impl Client {
             evict,
             cache,
             regions,
+            if_absent,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }

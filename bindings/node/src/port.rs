@@ -67,6 +67,7 @@ impl Port {
     pub fn new() -> Self {
         // Node cannot fork itself.
         facade::count_forks();
+        facade::collect_logs();
         let listener = Arc::<Listener>::default();
         let current = Arc::clone(&listener);
         let wake = move || current.lock().iter().for_each(|wake| wake());
@@ -112,6 +113,13 @@ impl Port {
         if let Some(Some(call)) = running.get(id as usize) {
             call.cancel();
         }
+    }
+
+    /// Takes the core's events, if there are any: whether each is a warning, and its message.
+    #[napi]
+    pub fn take_logs(&self) -> Option<Vec<(bool, String)>> {
+        let records = facade::take_logs().into_iter();
+        (records.len() > 0).then(|| records.map(|one| (one.is_warning, one.message)).collect())
     }
 
     /// Takes all ready results. Each is an operation's id, a success flag, and the value or error.

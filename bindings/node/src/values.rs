@@ -25,6 +25,7 @@ impl Encode for annulet::Error {
             buffer.text(outcome.as_str())
         });
         buffer.flag(self.is_retryable());
+        buffer.maybe(self.reason(), |buffer, reason| buffer.text(reason.as_str()));
         buffer.maybe(self.op_id(), |buffer, op_id| {
             buffer.text(&op_id.to_string())
         });

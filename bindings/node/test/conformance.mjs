@@ -223,7 +223,7 @@ class Runner {
       case 'create_bucket':
       case 'set_bucket': {
         const names = ['mode', 'replicas', 'durability', 'read_level', 'write_level', 'ttl_ms']
-        names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache', 'regions')
+        names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache', 'regions', 'if_absent')
         const options = this.options(step, ...names)
         return client[camel(step.do)](this.name(step, 'name'), options)
       }
@@ -257,7 +257,7 @@ class Runner {
   async inBucket(step, bucket) {
     const names = ['level', 'timeout_ms', 'stale', 'ttl_ms', 'expires_at_ms', 'context']
     if (step.do === 'scan') return this.scan(step, bucket)
-    const options = this.options(step, ...names, 'must_exist')
+    const options = this.options(step, ...names, 'must_exist', 'keep_ttl', 'locks', 'wait_ms')
     const primitive = await this.primitive(step, bucket, options)
     if (primitive !== undefined) return primitive
     const call = bucket[camel(step.do)].bind(bucket)
@@ -298,6 +298,13 @@ class Runner {
         const highestToken = [...this.locks.values()].every(({ token }) => token < lock.token)
         this.locks.set(step.lock, lock)
         return { highestToken }
+      }
+      case 'get_or_compute': {
+        const compute = async () => {
+          if (step.deletes) await bucket.delete(key)
+          return step.computes
+        }
+        return bucket.getOrCompute(key, compute, options)
       }
       case 'cached':
         this.caches.set(step.name, bucket.cached(step.max_stale_ms, step.max_bytes))

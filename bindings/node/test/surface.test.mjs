@@ -38,6 +38,7 @@ const BEFORE = {
   eraseDeletedBuckets: [],
   erasureStatus: [],
   getMerged: ['k', () => Buffer.alloc(0)],
+  getOrCompute: ['k', () => ''],
   increment: ['k', 1],
   incrementDetailed: ['k', 1],
   lock: ['k', 1_000],
@@ -98,7 +99,8 @@ test('options that are not given are left to the core', () => {
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
   const flags = { circuitBreaker: false, lazy: false, mustExist: false, stale: false }
   const others = { clientsUpgraded: false, failover: false, throwOnError: false }
-  assert.deepEqual(Object.fromEntries(made), { ...flags, ...others })
+  const newer = { ifAbsent: false, keepTtl: false }
+  assert.deepEqual(Object.fromEntries(made), { ...flags, ...others, ...newer })
 })
 
 test('what the types need is named for whoever compiles, and asked of nobody else', () => {

@@ -30,6 +30,10 @@ pub(crate) struct Update {
     update: facade::Update,
 }
 
+/// The steps of a `get_or_compute`.
+#[pyclass(frozen, module = "annulet._annulet")]
+pub(crate) struct Fill(facade::Fill);
+
 /// The siblings that `get_merged` has read.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Merging {
@@ -61,6 +65,7 @@ fn writing<'a>(
         timeout_ms: timeout.map(|ms| ms.0),
         ttl_ms: ttl.map(|ms| ms.0),
         expires_at_ms: expires_at.map(|at| at.0),
+        keep_ttl: false,
         context: None,
     }
 }
@@ -110,6 +115,25 @@ impl Bucket {
         timeout: Option<Milliseconds>,
     ) -> Operation {
         Operation::new(self.bucket.begin_merge(key.0, reading(level, timeout)))
+    }
+
+    fn begin_fill(
+        &self,
+        key: Key,
+        ttl: Option<Milliseconds>,
+        locks: Option<String>,
+        wait: Option<Milliseconds>,
+        level: Option<String>,
+        timeout: Option<Milliseconds>,
+    ) -> Fill {
+        let options = facade::FillOptions {
+            ttl_ms: ttl.map(|ms| ms.0),
+            locks,
+            wait_ms: wait.map(|ms| ms.0),
+            level,
+            timeout_ms: timeout.map(|ms| ms.0),
+        };
+        Fill(self.bucket.begin_fill(key.0, options))
     }
 
     fn exists(
@@ -227,8 +251,12 @@ impl Bucket {
         ttl: Option<Milliseconds>,
         expires_at: Option<UnixMs>,
         timeout: Option<Milliseconds>,
+        keep_ttl: bool,
     ) -> Operation {
-        let options = writing(None, timeout, ttl, expires_at);
+        let options = WriteOptions {
+            keep_ttl,
+            ..writing(None, timeout, ttl, expires_at)
+        };
         let put = self.bucket.put_if_version(key.0, value.0, version, options);
         Operation::new(put)
     }
@@ -261,8 +289,12 @@ impl Bucket {
         ttl: Option<Milliseconds>,
         expires_at: Option<UnixMs>,
         timeout: Option<Milliseconds>,
+        keep_ttl: bool,
     ) -> Operation {
-        let options = writing(None, timeout, ttl, expires_at);
+        let options = WriteOptions {
+            keep_ttl,
+            ..writing(None, timeout, ttl, expires_at)
+        };
         Operation::new(self.bucket.begin_update(key.0, options))
     }
 
@@ -373,6 +405,25 @@ impl Update {
 impl IntoPython for facade::Update {
     fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Update { update: self }.into_bound_py_any(py)
+    }
+}
+
+#[pymethods]
+impl Fill {
+    fn hit<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.0.hit().into_python(py)
+    }
+
+    fn value(&self) -> Operation {
+        Operation::new(self.0.value())
+    }
+
+    fn commit(&self, value: Value) -> Operation {
+        Operation::new(self.0.commit(value.0))
+    }
+
+    fn leave(&self) {
+        self.0.leave();
     }
 }
 

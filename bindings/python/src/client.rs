@@ -129,6 +129,7 @@ impl Client {
         evict: Option<bool>,
         cache: Option<f64>,
         regions: Option<Vec<String>>,
+        if_absent: bool,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -143,6 +144,7 @@ impl Client {
             evict,
             cache,
             regions,
+            if_absent,
         };
         Operation::new(self.client.create_bucket(name, options))
     }

@@ -18,6 +18,7 @@ pub(crate) fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'
     let class = class.or_else(|_| classes.getattr(ErrorKind::Internal.as_str()))?;
     let parts = PyDict::new(py);
     parts.set_item("outcome", error.outcome().map(|outcome| outcome.as_str()))?;
+    parts.set_item("reason", error.reason().map(|reason| reason.as_str()))?;
     parts.set_item("retryable", error.is_retryable())?;
     parts.set_item("op_id", error.op_id().map(ToString::to_string))?;
     class.call((error.message(),), Some(&parts))

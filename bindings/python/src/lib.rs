@@ -6,6 +6,7 @@
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`operation`]: a pending call, which runs either blocking or on an event loop
 //! - [`port`]: delivers results to an event loop in batches
+//! - [`log`]: passes the core's events to `logging`
 //! - [`platform`]: fork detection, and the socket that wakes an event loop
 //! - [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
 
@@ -18,6 +19,7 @@ mod client;
 mod convert;
 mod errors;
 mod lock;
+mod log;
 mod merges;
 mod operation;
 mod platform;
@@ -32,7 +34,7 @@ mod _annulet {
     use pyo3::prelude::*;
 
     #[pymodule_export]
-    use crate::bucket::{Bucket, Merging, Scan, Update};
+    use crate::bucket::{Bucket, Fill, Merging, Scan, Update};
     #[pymodule_export]
     use crate::client::{Client, Session, connect};
     #[pymodule_export]
@@ -53,6 +55,7 @@ mod _annulet {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
+        annulet::facade::collect_logs();
         Ok(crate::platform::register_fork_handler()?)
     }
 }

@@ -163,6 +163,7 @@ impl Operation {
             checked.unwrap_or(true)
         };
         let result = py.detach(|| work.wait(keep_waiting));
+        crate::log::flush(py)?;
         match (result, interrupted) {
             (Some(Ok(answer)), _) => answer(py),
             (Some(Err(error)), _) => Err(py_error(py, &error)),

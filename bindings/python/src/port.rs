@@ -281,6 +281,6 @@ impl Port {
             // A failure to complete one future must not block the others.
             result = result.and(self.complete(py, one));
         }
-        result
+        result.and(crate::log::flush(py))
     }
 }

@@ -222,9 +222,15 @@ impl Entry {
         codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
     }
 
-    /// Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON.
-    fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
+    /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+    /// dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+    #[pyo3(signature = (model=None))]
+    fn json<'py>(
+        &self,
+        py: Python<'py>,
+        model: Option<Bound<'py, PyAny>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value, model))
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
@@ -308,9 +314,15 @@ impl ScanEntry {
         codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
     }
 
-    /// Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON.
-    fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
+    /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+    /// dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+    #[pyo3(signature = (model=None))]
+    fn json<'py>(
+        &self,
+        py: Python<'py>,
+        model: Option<Bound<'py, PyAny>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value, model))
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {

@@ -240,7 +240,7 @@ class Runner:
             return await self.polled(step, client)
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
-            limits = ("max_bytes", "evict", "cache", "regions", "clients_upgraded")
+            limits = ("max_bytes", "evict", "cache", "regions", "clients_upgraded", "if_absent")
             options = {name: step[name] for name in names + limits if name in step}
             if step.get("max_bytes") == "infinite":
                 options["max_bytes"] = math.inf
@@ -299,6 +299,14 @@ class Runner:
             return {"token": await self.settle(self.sessions[name].to_bytes())}
         return None
 
+    def computation(self, step: Step, bucket: Any) -> Any:
+        def compute() -> Any:
+            if step.get("deletes"):
+                annulet.sync.Bucket(bucket._native, bucket.name).delete(self.key(step, step["key"]))
+            return step["computes"]
+
+        return compute
+
     async def in_bucket(self, step: Step, bucket: Any) -> Any:
         do = step["do"]
         if do == "cached":
@@ -309,7 +317,7 @@ class Runner:
             key = self.key(step, step["key"])
             self.watches[step["watch"]] = bucket.watch(key, level=step.get("level"))
             return None
-        names = ("level", "stale", "by", "must_exist")
+        names = ("level", "stale", "by", "must_exist", "keep_ttl", "locks")
         options: dict[str, Any] = {name: step[name] for name in names if name in step}
         if "prefix" in step:
             options["prefix"] = self.key(step, step["prefix"])
@@ -340,6 +348,9 @@ class Runner:
             more = step.get("append", "").encode()
             remove = "remove" in step
             arguments.append(lambda value: annulet.DELETE if remove else (value or b"") + more)
+        elif do == "get_or_compute":
+            options["wait"] = seconds(step.get("wait_ms"))
+            arguments.append(self.computation(step, bucket))
         elif do == "get_merged":
             arguments.append(lambda values: step["join"].encode().join(values))
         elif do == "resolve":

@@ -130,7 +130,7 @@ def test_tests_share_a_cluster_and_get_buckets_of_their_own(
         def test_positional_option(annulet_bucket): ...
     """
     output = run_pytest(readme_examples()[0] + textwrap.dedent(tests))
-    assert " 6 passed, 1 error in " in output, output
+    assert " 7 passed, 1 error in " in output, output
     assert "annulet_bucket takes keyword arguments" in output
     assert not leftovers(project)
 

@@ -182,7 +182,12 @@ def test_expected_outcomes_of_adapters_are_not_errors(spans: InMemorySpanExporte
     strong, plain = DjangoCache(URL, {}), DjangoCache("annulet:///plain?timeout_ms=29000", {})
     assert strong.add(key, 1) and not strong.add(key, 1)
     assert recorded(spans, "db.response.status_code")[-1] == ("put_if_absent strong", "Conflict")
-    assert plain.get_or_set(key, "html") == "html"
+    # A backend learns its bucket's mode from the first call that needs another.
+    unprobed = DjangoCache("annulet:///strong?timeout_ms=28000", {})
+    assert unprobed.get_or_set(f"{key}/page", "html") == "html"
+    assert ("get_or_compute strong", None) in recorded(spans, "error.type")
+    options = {"OPTIONS": {"approximate": True}}
+    assert DjangoCache("annulet:///plain?timeout_ms=28000", options).add(key, "html")
     assert ("put_if_absent plain", None) in recorded(spans, "error.type")
     assert not any(kind for _, kind in recorded(spans, "error.type"))
     with pytest.raises(ImproperlyConfigured):

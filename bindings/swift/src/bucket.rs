@@ -1,8 +1,8 @@
 //! A bucket.
 
 use crate::lock::Lock;
-use crate::options::{IncrementOptions, Pair, ReadOptions, ScanOptions, WriteOptions};
-use crate::steps::{Merging, Scan, Update};
+use crate::options::{FillOptions, IncrementOptions, Pair, ReadOptions, ScanOptions, WriteOptions};
+use crate::steps::{Fill, Merging, Scan, Update};
 use crate::token::Token;
 use crate::values::{Entry, Failure, Read, Resolved, Write, Written};
 use crate::watch::Watch;
@@ -47,6 +47,11 @@ impl Bucket {
     ) -> Result<Option<Entry>, Failure> {
         let get = self.get_bucket()?.get(key.into(), options.for_facade());
         Ok(token.run(get).await?.map(Into::into))
+    }
+
+    fn begin_fill(&self, key: Vec<u8>, options: FillOptions) -> Result<Arc<Fill>, Failure> {
+        let fill = self.get_bucket()?.begin_fill(key.into(), options.into());
+        Ok(Arc::new(Fill(fill)))
     }
 
     async fn begin_merge(

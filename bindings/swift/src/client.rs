@@ -22,6 +22,7 @@ pub(crate) struct Session {
 
 #[uniffi::export]
 async fn connect(token: Arc<Token>, options: ConnectOptions) -> Result<Arc<Client>, Failure> {
+    facade::collect_logs();
     let client = token.run(facade::Client::connect(options.into())).await?;
     Ok(Arc::new(Client { client }))
 }

@@ -9,6 +9,7 @@
 //! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`steps`]: multi-step operations
+//! - [`log`]: the core's events
 //! - [`token`][]: cancellation
 //! - [`options`], [`values`]: conversion of options and results
 
@@ -21,6 +22,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 mod bucket;
 mod client;
 mod lock;
+mod log;
 mod merges;
 mod options;
 mod steps;

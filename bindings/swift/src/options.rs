@@ -43,6 +43,7 @@ pub(crate) struct WriteOptions {
     ttl_ms: Option<f64>,
     expires_at_ms: Option<f64>,
     context: Option<Vec<u8>>,
+    keep_ttl: bool,
 }
 
 /// See [`facade::ScanOptions`].
@@ -76,6 +77,28 @@ impl From<IncrementOptions> for facade::IncrementOptions {
     }
 }
 
+/// See [`facade::FillOptions`].
+#[derive(uniffi::Record)]
+pub(crate) struct FillOptions {
+    ttl_ms: Option<f64>,
+    locks: Option<String>,
+    wait_ms: Option<f64>,
+    level: Option<String>,
+    timeout_ms: Option<f64>,
+}
+
+impl From<FillOptions> for facade::FillOptions {
+    fn from(options: FillOptions) -> Self {
+        Self {
+            ttl_ms: options.ttl_ms,
+            locks: options.locks,
+            wait_ms: options.wait_ms,
+            level: options.level,
+            timeout_ms: options.timeout_ms,
+        }
+    }
+}
+
 /// See [`facade::BucketOptions`].
 #[derive(uniffi::Record)]
 pub(crate) struct BucketOptions {
@@ -91,6 +114,7 @@ pub(crate) struct BucketOptions {
     evict: Option<bool>,
     cache: Option<f64>,
     regions: Option<Vec<String>>,
+    if_absent: bool,
 }
 
 /// See [`facade::BucketChanges`].
@@ -158,6 +182,7 @@ impl ReadOptions {
 impl WriteOptions {
     pub(crate) fn for_facade(&mut self) -> facade::WriteOptions<'_> {
         facade::WriteOptions {
+            keep_ttl: self.keep_ttl,
             context: self.context.take().map(Bytes::from),
             level: self.level.as_deref(),
             timeout_ms: self.timeout_ms,
@@ -195,6 +220,7 @@ impl From<BucketOptions> for facade::BucketOptions {
             evict: options.evict,
             regions: options.regions,
             cache: options.cache,
+            if_absent: options.if_absent,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Multi-step operations: scans, updates and merges.
+//! Multi-step operations: scans, updates, merges and fills.
 
 use crate::token::Token;
 use crate::values::{Committed, Entry, Failure, Page};
@@ -81,5 +81,28 @@ impl Merging {
     fn finish(&self, merged: Option<Vec<u8>>) -> Result<Option<Entry>, Failure> {
         let entry = self.merging.finish(merged.map(Bytes::from))?;
         Ok(entry.map(Into::into))
+    }
+}
+
+/// The steps of a `getOrCompute`.
+#[derive(uniffi::Object)]
+pub(crate) struct Fill(pub(crate) facade::Fill);
+
+#[uniffi::export]
+impl Fill {
+    fn hit(&self) -> Option<Entry> {
+        self.0.hit().map(Into::into)
+    }
+
+    async fn value(&self, token: Arc<Token>) -> Result<Option<Entry>, Failure> {
+        Ok(token.run(self.0.value()).await?.map(Into::into))
+    }
+
+    async fn commit(&self, token: Arc<Token>, value: Vec<u8>) -> Result<Entry, Failure> {
+        Ok(token.run(self.0.commit(value.into())).await?.into())
+    }
+
+    fn leave(&self) {
+        self.0.leave();
     }
 }

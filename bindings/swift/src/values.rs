@@ -11,6 +11,7 @@ pub(crate) struct Problem {
     message: String,
     outcome: Option<String>,
     is_retryable: bool,
+    reason: Option<String>,
     op_id: Option<String>,
 }
 
@@ -27,6 +28,7 @@ impl From<annulet::Error> for Problem {
             message: error.message().into(),
             outcome: error.outcome().map(|outcome| outcome.as_str().into()),
             is_retryable: error.is_retryable(),
+            reason: error.reason().map(|reason| reason.as_str().into()),
             op_id: error.op_id().map(ToString::to_string),
         }
     }

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::net::host::Host;
 use crate::options::Ttl;
 use crate::system;
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket, Requirement};
 use annulet_protocol::codec;
@@ -254,6 +254,16 @@ impl Client {
         if made.as_ref().err().is_none_or(is_conflict) {
             self.shared().forget_missing(&name).await;
         }
+        if spec.if_absent
+            && made.as_ref().is_err_and(is_conflict)
+            && let Ok(existing) = self.existing(&name).await
+        {
+            if existing.mode == spec.mode.unwrap_or(Mode::Lww) {
+                return Ok(existing);
+            }
+            let advice = format!("its mode is {}, which cannot change", existing.mode);
+            return made.map_err(|error| error.with_advice(&advice));
+        }
         made
     }
 
@@ -462,7 +472,9 @@ impl Client {
         shared.has_newer_view(&self.view(), called_us, limit).await;
         let found = self.find_bucket(name).await;
         let found = found.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        found.ok_or_else(|| invalid(format!("the cluster has no bucket `{name}`")))
+        found.ok_or_else(|| {
+            invalid(format!("the cluster has no bucket `{name}`")).with_reason(Reason::NoBucket)
+        })
     }
 
     /// Commits a bucket change through any node, and refreshes the view to include it.

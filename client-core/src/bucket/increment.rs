@@ -2,13 +2,14 @@
 
 use super::{Bucket, expires_at_ms_of};
 use crate::client::Client;
+use crate::driver::key_lock;
 use crate::driver::run::run;
 use crate::options::Ttl;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::session::By;
 use annulet_coordinator::strong::StrongOperation;
 use annulet_coordinator::strong::increment::{Count, Increment, take_members};
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyHash;
@@ -201,15 +202,15 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self) {
+        // If the operation ahead has failed, its error explains the wait.
+        let mut ahead: Option<Error> = None;
         while let Some((hash, left)) = self.oldest() {
             let turn = self.client.shared().writes.wait(hash, left).await;
             let (late, members) = self.take();
-            let why = "timed out waiting for this client's other writes of the key: increase the \
-                       timeout";
-            let error = Error::new(ErrorKind::Timeout, why).with_outcome(Outcome::NotApplied);
-            fail(late, &error);
+            let error = ahead.take().unwrap_or_else(key_lock::timed_out);
+            fail(late, &error.with_outcome(Outcome::NotApplied));
             // Key locks only save work: without one, the rounds compete as those of two clients.
-            self.apply(members).await;
+            ahead = self.apply(members).await;
             drop(turn);
         }
     }
@@ -235,10 +236,9 @@ impl Worker {
         take_members(queue, self.client.shared().clock.mono_ms(), time)
     }
 
-    async fn apply(&self, members: Vec<Member>) {
-        let Some(start) = members.first().map(|member| member.start.clone()) else {
-            return;
-        };
+    /// Returns the operation's error, if it has failed.
+    async fn apply(&self, members: Vec<Member>) -> Option<Error> {
+        let start = members.first()?.start.clone();
         let span = tracing::debug_span!("annulet.increment", members = members.len());
         let increments = members.iter().map(|member| member.increment).collect();
         let deadline_ms = start.deadline_ms;
@@ -247,12 +247,16 @@ impl Worker {
             Err(error) => Err(error),
         };
         match done {
-            Err(error) => fail(members, &error),
+            Err(error) => {
+                fail(members, &error);
+                Some(error.without_outcome())
+            }
             Ok(done) => {
                 let version = done.written.unwrap_or_default();
                 for (member, count) in members.into_iter().zip(done.counts) {
                     drop(member.reply.send(count.map(|count| (count, version))));
                 }
+                None
             }
         }
     }

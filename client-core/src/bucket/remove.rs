@@ -234,6 +234,6 @@ impl Bucket {
         };
         // The id of one key's delete would say that the whole call must not be repeated.
         let deleted = deleted.await;
-        deleted.map_err(|error| Error::new(error.kind(), error.message()).with_outcome(outcome))
+        deleted.map_err(|error| error.without_outcome().with_outcome(outcome))
     }
 }

@@ -303,7 +303,7 @@ fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
 }
 
 /// A panic in a sink leaves its other results intact, so a poisoned lock is still usable.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

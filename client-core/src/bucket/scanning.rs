@@ -115,7 +115,7 @@ impl Bucket {
                     Ok(siblings::scanned(key, done, keys_only))
                 }
                 Mode::Lww | Mode::Strong => {
-                    let Read { value, live } = self.run_read(start, options, keys_only).await?;
+                    let Read { value, live, .. } = self.run_read(start, options, keys_only).await?;
                     // A strong read returns the value even if only the header was requested.
                     let value = value.filter(|_| !keys_only);
                     Ok(live.map(|live| ScanEntry {

@@ -83,6 +83,10 @@ impl Bucket {
         options: &WriteOptions,
     ) -> Result<Written> {
         let condition = Condition::Version(parse(version)?);
+        if options.keep_ttl {
+            let update = self.begin_update(key, options).await?;
+            return Box::pin(update.commit_over(condition, value.into())).await;
+        }
         self.put_if(key, value.into(), condition, options).await
     }
 
@@ -276,7 +280,11 @@ impl Bucket {
             expires_at_ms: head.expires_at_ms,
         });
         let value = done.value;
-        Ok(Read { value, live })
+        Ok(Read {
+            value,
+            live,
+            stamp: None,
+        })
     }
 
     /// Whether the session allows a read from a single replica, which may lack a version that the

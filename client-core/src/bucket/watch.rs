@@ -141,7 +141,14 @@ impl Bucket {
                 });
                 let state = State::of_strong(&done);
                 let value = done.value;
-                Ok((state, entry(Read { value, live })))
+                Ok((
+                    state,
+                    entry(Read {
+                        value,
+                        live,
+                        stamp: None,
+                    }),
+                ))
             }
         }
     }

@@ -5,7 +5,7 @@ use super::shared::Shared;
 use crate::net::host::Host;
 use crate::net::views::{self, Known};
 use annulet_coordinator::policy::breaker::Endpoint;
-use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_coordinator::{Error, ErrorKind, Reason, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Table;
 use annulet_protocol::view::View;
@@ -212,7 +212,7 @@ impl Shared {
 fn unreachable(why: &str) -> Error {
     let advice = "check that its nodes are running, or correct the profile's `seeds`";
     let why = format!("the cluster cannot be reached: {why}: {advice}");
-    Error::new(ErrorKind::Unavailable, why)
+    Error::new(ErrorKind::Unavailable, why).with_reason(Reason::Unreachable)
 }
 
 /// The pause after the first failed attempt. It doubles up to the maximum.

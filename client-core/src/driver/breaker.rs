@@ -42,7 +42,10 @@ impl Shared {
             .breaker()
             .is_some_and(|mut b| b.handle_response(endpoint))
         {
-            tracing::info!(?endpoint, "an unreachable node responds again");
+            tracing::info!(
+                ?endpoint,
+                "the circuit breaker lets calls reach a node again"
+            );
             if let Endpoint::Node(node) = endpoint {
                 self.pool.reset_node(node);
             }
@@ -81,13 +84,19 @@ impl Shared {
 /// Ticks until no suspect is left, or the client is closed or dropped.
 async fn watch(shared: Weak<Shared>) {
     let mut probes = JoinSet::new();
-    while let Some(pause) = tick(&shared, &mut probes) {
+    let mut was_open = false;
+    while let Some((pause, is_open)) = tick(&shared, &mut probes) {
+        if is_open && !was_open {
+            tracing::warn!("the circuit breaker is open: calls fail until their replicas respond");
+        }
+        was_open = is_open;
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Starts the probes that are due, and returns the pause before the next tick.
-fn tick(shared: &Weak<Shared>, probes: &mut JoinSet<()>) -> Option<Duration> {
+/// Starts the probes that are due, and returns the pause before the next tick, and whether the
+/// breaker is open.
+fn tick(shared: &Weak<Shared>, probes: &mut JoinSet<()>) -> Option<(Duration, bool)> {
     let shared = shared.upgrade().filter(|shared| !shared.is_closed())?;
     while probes.try_join_next().is_some() {}
     let view = shared.view();
@@ -104,7 +113,7 @@ fn tick(shared: &Weak<Shared>, probes: &mut JoinSet<()>) -> Option<Duration> {
         // The nodes may have moved or been replaced, and rejected calls cannot find that out.
         shared.hear_nothing(now_ms);
     }
-    Some(Duration::from_millis(tick_ms))
+    Some((Duration::from_millis(tick_ms), is_open))
 }
 
 /// Whether the node is ready, or refuses for a reason that calls should report, such as overload or

@@ -74,11 +74,7 @@ impl KeyLocks {
     /// `Timeout`, without an outcome, because the caller may be resolving another write.
     pub(crate) async fn wait(self: &Arc<Self>, hash: KeyHash, left: Duration) -> Result<KeyLock> {
         let turn = tokio::time::timeout(left * 3 / 4, self.next(hash)).await;
-        turn.map_err(|_| {
-            let why =
-                "timed out waiting for this client's other writes of the key: increase the timeout";
-            Error::new(ErrorKind::Timeout, why)
-        })
+        turn.map_err(|_| timed_out())
     }
 
     async fn next(self: &Arc<Self>, hash: KeyHash) -> KeyLock {
@@ -110,6 +106,13 @@ impl KeyLocks {
     fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, QueueEntry>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The error of a call that has waited too long for its turn.
+pub(crate) fn timed_out() -> Error {
+    let why = "timed out waiting for this client's other writes of the key: check that its \
+               replicas are reachable, and then increase the timeout";
+    Error::new(ErrorKind::Timeout, why)
 }
 
 impl Default for Queue {

@@ -2,9 +2,10 @@
 
 use super::auto_batch::{Get, Put};
 use super::client::Owned;
+use super::fill::Fill;
 use super::lock::Lock;
+use super::options::{FillOptions, WatchOptions, duration, parsed, size};
 use super::options::{IncrementOptions, LockOptions, ReadOptions, ScanOptions, WriteOptions};
-use super::options::{WatchOptions, duration, parsed, size};
 use super::steps::{Merging, Scan, Update};
 use super::watch::Watch;
 use crate::bucket::route::Kind;
@@ -95,6 +96,11 @@ impl Bucket {
             let merging = Box::pin(bucket.begin_merge(key, &options)).await?;
             Ok(Merging::new(merging))
         }
+    }
+
+    /// The steps of [`crate::Bucket::get_or_compute_with`]. [`Fill::value`] reports any error.
+    pub fn begin_fill(&self, key: Bytes, options: FillOptions) -> Fill {
+        Fill::new(self.clone(), key, options.read())
     }
 
     /// See [`crate::Bucket::exists_with`].

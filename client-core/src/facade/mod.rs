@@ -8,8 +8,9 @@
 //! # Layout
 //! - [`Client`], [`Session`], [`Bucket`], [`Lock`], [`Watch`]: handles; an operation is a future
 //!   that owns its inputs
-//! - [`Scan`], [`Update`], [`Merging`]: stepwise operations, for languages that cannot pass a
-//!   closure
+//! - [`Scan`], [`Update`], [`Merging`], [`Fill`]: stepwise operations, for languages that cannot
+//!   pass a closure
+//! - [`collect_logs`], [`take_logs`]: the core's events, for the application's log
 //! - [`counter_add`], [`set_of`] and others: values of buckets with a built-in merge
 //! - [`ReadOptions`] and others: options in plain types
 //! - [`begin`], [`spawn`], [`wait`]: run an operation with a callback, as a future, or blocking, on
@@ -25,7 +26,9 @@ mod bucket;
 mod client;
 mod completions;
 mod connect;
+mod fill;
 mod lock;
+mod log;
 mod merges;
 mod options;
 mod origin;
@@ -43,10 +46,12 @@ pub use auto_batch::{Get, Put};
 pub use bucket::Bucket;
 pub use client::{Client, Session, connect_with};
 pub use completions::Completions;
+pub use fill::Fill;
 pub use lock::Lock;
+pub use log::{LogRecord, collect_logs, take_logs};
 pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use options::{
-    BucketChanges, BucketMoveOptions, BucketOptions, BucketPolicy, ConnectOptions,
+    BucketChanges, BucketMoveOptions, BucketOptions, BucketPolicy, ConnectOptions, FillOptions,
     IncrementOptions, LockOptions, ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
 };
 pub use origin::Origin;

@@ -85,6 +85,8 @@ pub struct WriteOptions<'a> {
     pub ttl_ms: Option<f64>,
     /// When the value expires, in milliseconds since the Unix epoch. Not with `ttl_ms`.
     pub expires_at_ms: Option<f64>,
+    /// See [`crate::WriteOptions::keep_ttl`].
+    pub keep_ttl: bool,
     /// See [`crate::WriteOptions::context`].
     pub context: Option<Bytes>,
 }
@@ -117,6 +119,21 @@ pub struct IncrementOptions {
     pub timeout_ms: Option<f64>,
     /// See [`crate::IncrementOptions::must_exist`].
     pub must_exist: bool,
+}
+
+/// Options of a get that computes a missing value, see [`crate::FillOptions`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FillOptions {
+    /// The value's TTL in milliseconds; infinite: it never expires.
+    pub ttl_ms: Option<f64>,
+    /// See [`crate::FillOptions::locks`].
+    pub locks: Option<String>,
+    /// How long to wait for other computations, in milliseconds; infinite: without limit.
+    pub wait_ms: Option<f64>,
+    /// The level's name.
+    pub level: Option<String>,
+    /// How long each read or write may take, in milliseconds.
+    pub timeout_ms: Option<f64>,
 }
 
 /// Options of a lock, see [`crate::LockOptions`].
@@ -153,6 +170,8 @@ pub struct BucketOptions {
     pub cache: Option<f64>,
     /// See [`BucketSpec::regions`].
     pub regions: Option<Vec<String>>,
+    /// See [`BucketSpec::if_absent`].
+    pub if_absent: bool,
 }
 
 /// Changes to a bucket's policy, see [`crate::BucketChanges`].
@@ -245,6 +264,7 @@ impl WriteOptions<'_> {
             level: parsed(self.level)?,
             timeout: timeout(self.timeout_ms)?,
             ttl,
+            keep_ttl: self.keep_ttl,
             context: self.context.map(Context::from_bytes),
         })
     }
@@ -284,6 +304,18 @@ impl IncrementOptions {
     }
 }
 
+impl FillOptions {
+    pub(super) fn read(self) -> Result<crate::FillOptions> {
+        Ok(crate::FillOptions {
+            ttl: self.ttl_ms.map(ttl).transpose()?.unwrap_or_default(),
+            level: parsed(self.level.as_deref())?,
+            timeout: timeout(self.timeout_ms)?,
+            locks: self.locks,
+            wait: self.wait_ms.map(|ms| duration("wait", ms)).transpose()?,
+        })
+    }
+}
+
 impl LockOptions {
     pub(super) fn read(self, ttl_ms: f64) -> Result<(Duration, crate::LockOptions)> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
@@ -315,6 +347,7 @@ impl BucketOptions {
             evict: self.evict,
             cache: size_limit(self.cache)?,
             regions: self.regions.clone().unwrap_or_default(),
+            if_absent: self.if_absent,
             no_ttl: false,
             no_size_limit: false,
         })
@@ -488,6 +521,7 @@ mod tests {
             ..WriteOptions::default()
         };
         let read = options::WriteOptions {
+            keep_ttl: false,
             level: Some(Level::Explicit { read: 2, write: 3 }),
             timeout: Some(Duration::from_micros(500)),
             ttl: Ttl::Never,

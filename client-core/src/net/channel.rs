@@ -372,6 +372,7 @@ impl NodeChannel {
         }
         if silent {
             add(&host.counters().unanswered, count_of(&sent));
+            self.link.log_failure(failure);
         }
         let is_unauthorized = matches!(
             failure,

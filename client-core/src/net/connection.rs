@@ -11,7 +11,7 @@
 use super::silence::{Activity, RequestGuard, silence};
 use super::socket::Socket;
 use annulet_coordinator::SendFailure;
-use annulet_coordinator::{Error, ErrorKind};
+use annulet_coordinator::{Error, ErrorKind, Reason};
 use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;
@@ -572,7 +572,9 @@ fn rejection(status: StatusCode, body: &[u8]) -> SendFailure {
         FailureKind::WrongCluster | FailureKind::Unavailable => ErrorKind::Unavailable,
         FailureKind::NotFound | FailureKind::Internal => ErrorKind::Internal,
     };
-    SendFailure::Rejected(Error::new(kind, failure.message), failure.retry_after_ms)
+    let reason = (status == StatusCode::FORBIDDEN).then_some(Reason::Forbidden);
+    let error = Error::new(kind, failure.message).with_reason(reason);
+    SendFailure::Rejected(error, failure.retry_after_ms)
 }
 
 /// Decompresses a response, up to the size limit of a view.

@@ -27,6 +27,8 @@ pub(crate) struct Link {
     asked_ms: AtomicU64,
     /// See [`Link::reset`].
     is_reset: AtomicBool,
+    /// The log last said that the node is unreachable.
+    is_logged_down: AtomicBool,
     /// Each request and poll in flight holds a clone.
     holds: Arc<()>,
 }
@@ -42,6 +44,7 @@ impl Link {
             used_ms: AtomicU64::new(0),
             asked_ms: AtomicU64::new(u64::MAX),
             is_reset: AtomicBool::new(false),
+            is_logged_down: AtomicBool::new(false),
             holds: Arc::default(),
         })
     }
@@ -69,6 +72,15 @@ impl Link {
         Some(self.asked_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
     }
 
+    /// Logs the first of a series of failures.
+    pub(super) fn log_failure(&self, failure: &SendFailure) {
+        if let SendFailure::NotSent(why) | SendFailure::Unanswered(why) = failure
+            && !self.is_logged_down.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(address = %self.address, %why, "a node is unreachable");
+        }
+    }
+
     pub(crate) fn used_ms(&self) -> u64 {
         self.used_ms.load(Ordering::Relaxed)
     }
@@ -77,6 +89,11 @@ impl Link {
         let now_ms = host.clock().mono_ms();
         self.used_ms.store(now_ms, Ordering::Relaxed);
         self.asked_ms.store(u64::MAX, Ordering::Relaxed);
+        if self.is_logged_down.load(Ordering::Relaxed)
+            && self.is_logged_down.swap(false, Ordering::Relaxed)
+        {
+            tracing::info!(address = %self.address, "an unreachable node responds again");
+        }
     }
 
     /// Keeps the connection open until the result is dropped.

@@ -7,7 +7,7 @@ use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
 use super::read::SLOW_MS;
 use super::{Attempt, SendFailure};
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Reason};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Refusal, RefusalKind};
 use refusals::{REFUSED_WAIT_MS, Scope};
@@ -227,13 +227,11 @@ impl Replicas {
     pub fn failure(&mut self, what: &str) -> Error {
         match (self.quota.take(), self.error.take()) {
             // The missing quorum is only a symptom of the missing permission, or of the quota.
-            (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => {
-                Error::new(error.kind(), error.message())
-            }
+            (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => error.without_outcome(),
             (Some(quota), _) => *quota,
             (None, Some(error)) => {
                 let why = format!("{what}: {}{}", error.message(), self.recovery());
-                Error::new(error.kind(), why)
+                error.without_outcome().with_message(why)
             }
             (None, None) => match self.recovery() {
                 none if none.is_empty() => Error::new(
@@ -346,7 +344,7 @@ impl Replicas {
     pub fn record_refusal(&mut self, node: NodeId, refusal: &Refusal) {
         if refusal.kind == RefusalKind::Quota {
             let error = Error::new(ErrorKind::Overloaded, refusal.message.clone());
-            self.quota = Some(Box::new(error));
+            self.quota = Some(Box::new(error.with_reason(Reason::Quota)));
         } else if !refusal.recovering {
             self.error = Some(refusal_error(node, refusal));
         }
@@ -692,10 +690,20 @@ fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::Unsupported
         | RefusalKind::Other => ErrorKind::Internal,
     };
-    if kind == ErrorKind::Unauthorized {
-        return Error::new(kind, format!("{}; refused by node {node}", refusal.message));
-    }
-    Error::new(kind, format!("node {node}: {}", refusal.message))
+    let reason = match refusal.kind {
+        RefusalKind::Quota => Some(Reason::Quota),
+        RefusalKind::Full => Some(Reason::NodeFull),
+        RefusalKind::Forbidden => Some(Reason::OutOfScope),
+        RefusalKind::UnknownBucket => Some(Reason::NoBucket),
+        RefusalKind::WrongMode => Some(Reason::WrongMode),
+        _ => None,
+    };
+    let why = if kind == ErrorKind::Unauthorized {
+        format!("{}; refused by node {node}", refusal.message)
+    } else {
+        format!("node {node}: {}", refusal.message)
+    };
+    Error::new(kind, why).with_reason(reason)
 }
 
 /// The public error that a failure becomes when it decides an operation.

@@ -12,7 +12,7 @@ use super::policy::throttle::WHOLE;
 use super::strong::proposer::Proposer;
 use super::strong::queue::HotKeys;
 use super::time::ClientClock;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Reason, Result};
 use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
@@ -367,7 +367,9 @@ impl Core {
             ));
         }
         let Some(&place) = self.buckets.get(name) else {
-            return invalid(format!("the cluster has no bucket `{name}`"));
+            let why =
+                format!("the cluster has no bucket `{name}`: `annulet bucket create` adds one");
+            return Err(Error::new(ErrorKind::InvalidInput, why).with_reason(Reason::NoBucket));
         };
         let bucket = &self.view.buckets[place];
         let own = match side {

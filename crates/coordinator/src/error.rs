@@ -1,7 +1,10 @@
 //! The error type of the client API.
 
+mod reason;
+
 use crate::op_id::OpId;
 use annulet_protocol::siblings::merges::MergeError;
+pub use reason::Reason;
 use std::fmt;
 
 /// The category of an error, which tells the caller how to react.
@@ -156,6 +159,7 @@ impl Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,
+    reason: Option<Reason>,
     message: String,
     outcome: Option<Outcome>,
     /// Boxed: nearly no error has one, and every result is as large as its error.
@@ -187,6 +191,7 @@ impl Error {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
+            reason: None,
             message: message.into(),
             outcome: None,
             op_id: None,
@@ -205,6 +210,21 @@ impl Error {
     pub fn with_outcome(mut self, outcome: Outcome) -> Self {
         self.outcome = Some(outcome);
         self
+    }
+
+    /// Returns this error with a reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_reason(mut self, reason: impl Into<Option<Reason>>) -> Self {
+        self.reason = reason.into();
+        self
+    }
+
+    /// This error for another call, without the outcome and op id of its own write.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_outcome(&self) -> Self {
+        Self::new(self.kind, self.message()).with_reason(self.reason)
     }
 
     /// Returns this error with advice appended to its message.
@@ -272,6 +292,18 @@ impl Error {
     /// ```
     pub fn kind(&self) -> ErrorKind {
         self.kind
+    }
+
+    /// Returns the cause, if it is one that programs can tell apart.
+    ///
+    /// ```
+    /// # use annulet_coordinator::{Error, ErrorKind, Reason};
+    /// # let error = Error::new(ErrorKind::Overloaded, "").with_reason(Reason::Quota);
+    /// let needs_operator = matches!(error.reason(), Some(Reason::Quota | Reason::NodeFull));
+    /// # assert!(needs_operator);
+    /// ```
+    pub fn reason(&self) -> Option<Reason> {
+        self.reason
     }
 
     /// Returns the human-readable description. Do not parse it: it can change in any release.

@@ -62,7 +62,7 @@ pub mod testing;
 pub mod time;
 pub mod watch;
 
-pub use error::{Error, ErrorKind, Outcome, Result};
+pub use error::{Error, ErrorKind, Outcome, Reason, Result};
 pub use op_id::OpId;
 
 use annulet_protocol::ids::NodeId;

@@ -2,7 +2,9 @@
 //! serves `siblings` buckets.
 //!
 //! - [`write`](mod@write): put and delete, with hinted handoff
+//! - [`fill`]: a computed value that loses to every later write
 //! - [`touch`]: a new expiry for the current version
 
+pub mod fill;
 pub mod touch;
 pub mod write;

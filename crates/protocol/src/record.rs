@@ -20,7 +20,8 @@ named! {
 }
 
 /// The version of an `lww` record, ordered by its fields in sequence. Different writes never
-/// compare equal, because a client uses each timestamp once.
+/// compare equal, because a client uses each timestamp once. Two fills may share one, and then
+/// their checksums differ.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Version {
     /// The timestamp, from the writer's hybrid clock.

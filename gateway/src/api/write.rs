@@ -112,6 +112,7 @@ impl Api {
         let context = request.headers.get(CONTEXT);
         let context = context.map(|text| String::from_utf8_lossy(text.as_bytes()).parse());
         let options = WriteOptions {
+            keep_ttl: false,
             level: query.parsed("level", str::parse)?,
             ttl: query.parsed("ttl", text::ttl)?.unwrap_or_default(),
             timeout: self.timeout,

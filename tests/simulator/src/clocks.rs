@@ -7,6 +7,7 @@
 //! # Layout
 //! - this file: the episodes that a seed draws
 //! - `cluster`: the nodes; `client`: the operations; `world`: the oracle
+//! - [`fills`]: computations of `get_or_compute` that overlap writes
 //! - [`future`]: a model of ranges that are closed in the future
 //!
 //! | oracle | rule |
@@ -22,6 +23,7 @@
 
 mod client;
 mod cluster;
+pub mod fills;
 pub mod future;
 mod world;
 
@@ -41,7 +43,7 @@ const EPISODES: usize = 6;
 const KEYS: usize = 5;
 const PERMANENT_KEYS: usize = 2;
 
-/// A rule that is broken on purpose. Each is how release 0.2.0 behaves.
+/// A rule that is broken on purpose. Most are how release 0.2.0 behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A node that has heard no peer sweeps by its own clock.
@@ -62,6 +64,12 @@ pub enum Fault {
     FutureMarkRefuses,
     /// Repair does not see a value that was dropped too early.
     DroppedValueIgnored,
+    /// A fill is stamped again, as a put is.
+    FillRestamped,
+    /// A fill computes before the other clocks have passed its timestamp.
+    FillNotPaused,
+    /// Every waiting call gets a fill's value.
+    FillSharedBlindly,
 }
 
 /// Runs one seed.

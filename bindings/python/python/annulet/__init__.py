@@ -10,6 +10,7 @@
 `annulet.django_sessions`, `annulet.cachelib`, `annulet.flask_caching`, `annulet.flask_session`,
 `annulet.limits` and `annulet.starlette` are adapters for those frameworks. `annulet.tracing`
 records OpenTelemetry spans. `annulet.testing` starts a local cluster for tests.
+`annulet.caching` has the decorator `memoize`.
 `annulet.__version__` is the package's version.
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if the package is imported before it starts.

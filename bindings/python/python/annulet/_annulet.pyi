@@ -1,9 +1,11 @@
 """The public part of the native module. tools/sync_stub.py copies its docstrings from src/."""
 
 from collections.abc import Iterable
-from typing import Any, Literal, final
+from typing import Any, Literal, TypeVar, final, overload
 
 from typing_extensions import Buffer
+
+_T = TypeVar("_T")
 
 @final
 class Entry:
@@ -46,8 +48,16 @@ class Entry:
         """The expiry time in Unix seconds, or `None` if the value never expires."""
     def text(self) -> str:
         """Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8."""
-    def json(self) -> Any:
-        """Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON."""
+    @overload
+    def json(self, model: None = None) -> Any:
+        """Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+        dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+        """
+    @overload
+    def json(self, model: type[_T]) -> _T:
+        """Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+        dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+        """
 
 @final
 class Written:
@@ -106,8 +116,16 @@ class ScanEntry:
         """The expiry time in Unix seconds, or `None` if the value never expires."""
     def text(self) -> str:
         """Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8."""
-    def json(self) -> Any:
-        """Parses the value as JSON. Raises `InvalidInput` if it is not valid JSON."""
+    @overload
+    def json(self, model: None = None) -> Any:
+        """Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+        dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+        """
+    @overload
+    def json(self, model: type[_T]) -> _T:
+        """Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
+        dataclass or a type such as `list[User]`. Raises `InvalidInput` if either fails.
+        """
 
 @final
 class Count:

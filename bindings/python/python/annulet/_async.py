@@ -46,6 +46,8 @@ async def _drive(steps):
             step = steps.send(step)
     except StopIteration as over:
         return over.value
+    finally:
+        steps.close()
 
 
 class _Iterator(ScanIterator):
@@ -177,6 +179,7 @@ class Watch(WatchCalls):
     "exists",
     "get",
     "get_merged",
+    "get_or_compute",
     "increment",
     "increment_detailed",
     "multi_delete",

@@ -15,7 +15,7 @@ from threading import RLock
 from types import GenericAlias
 from typing import Any
 
-from . import _annulet
+from . import _annulet, _fill
 from ._codec import encode_json
 from ._errors import Error
 
@@ -148,6 +148,33 @@ class BucketCalls:
         """
         return self._drive(_get_merged(self._native, key, resolve, level, timeout))
 
+    def get_or_compute(
+        self,
+        key: Any,
+        compute: Any,
+        *,
+        ttl: Any = None,
+        locks: str | None = None,
+        wait: Any = None,
+        level: Any = None,
+        timeout: Any = None,
+    ) -> Any:
+        """Returns the entry of a key in an `lww` bucket. A miss stores the result of `compute`.
+
+        Concurrent misses of this client share one computation, and a put or delete meanwhile wins.
+        In an outage the value is computed and returned, with an empty `version`.
+
+        - `locks`: the name of a strong bucket, so that usually only one of all clients computes.
+        - `wait`: how long to wait for other computations before computing too, by default 10 s.
+        - `timeout`: applies to each read and write, and not to `compute`.
+        """
+        if not callable(compute):
+            raise TypeError(f"compute must be a function, not {type(compute).__name__}")
+        if _fill.is_computing(self._name, key):
+            wait = 0
+        fill = self._native.begin_fill(key, ttl, locks, wait, level, timeout)
+        return self._drive(_fill.steps(fill, self._name, key, compute))
+
     def exists(self, key, *, level=None, timeout=None, stale=False):
         """Returns whether a key has an unexpired value, without transferring the value."""
         return self._run(self._native.exists(key, level, timeout, stale))
@@ -163,7 +190,10 @@ class BucketCalls:
     def put_json(
         self, key, value, *, ttl=None, expires_at=None, context=None, level=None, timeout=None
     ):
-        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it."""
+        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it.
+
+        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs.
+        """
         text = encode_json(value)
         return self._run(self._native.put(key, text, ttl, expires_at, context, level, timeout))
 
@@ -233,12 +263,17 @@ class BucketCalls:
         """
         return self._run(self._native.touch(key, ttl, expires_at, level, timeout))
 
-    def put_if_version(self, key, value, version, *, ttl=None, expires_at=None, timeout=None):
+    def put_if_version(
+        self, key, value, version, *, ttl=None, expires_at=None, timeout=None, keep_ttl=False
+    ):
         """Stores a value in a strong bucket only if the key has this version (compare-and-set).
 
+        With `keep_ttl`, the value keeps its expiry time.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
-        return self._run(self._native.put_if_version(key, value, version, ttl, expires_at, timeout))
+        return self._run(
+            self._native.put_if_version(key, value, version, ttl, expires_at, timeout, keep_ttl)
+        )
 
     def put_if_absent(self, key, value, *, ttl=None, expires_at=None, timeout=None):
         """Stores a value in a strong bucket only if the key is absent or has expired.
@@ -254,16 +289,19 @@ class BucketCalls:
         """
         return self._run(self._native.delete_if_version(key, version, timeout))
 
-    def update(self, key, change, *, ttl=None, expires_at=None, timeout=None):
+    def update(self, key, change, *, ttl=None, expires_at=None, timeout=None, keep_ttl=False):
         """Atomically replaces a value in a strong bucket with the result of `change`.
 
         `change` receives the current value, or `None` if the key is absent. It returns the new
         value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
         so it must have no side effects. The timeout covers all attempts.
 
+        Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
+        `keep_ttl`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """
-        return self._drive(_update(self._native, key, change, ttl, expires_at, timeout))
+        return self._drive(_update(self._native, key, change, ttl, expires_at, timeout, keep_ttl))
 
     def resolve(self, key, op_id):
         """Determines whether a write with an unknown outcome was applied in a strong bucket.
@@ -446,6 +484,7 @@ class ClientCalls:
         evict=None,
         cache=None,
         regions=None,
+        if_absent=False,
     ):
         """Creates a bucket, and returns its policy. Requires the role `admin`.
 
@@ -459,13 +498,16 @@ class ClientCalls:
         - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
+        - `if_absent`: return an existing bucket of this name and mode, unchanged.
 
         `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
         exists, and `InvalidInput` if the policy is invalid.
         """
         policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
         homes = None if regions is None else _many(regions, "region")
-        return self._run(self._native.create_bucket(name, *policy, max_bytes, evict, cache, homes))
+        return self._run(
+            self._native.create_bucket(name, *policy, max_bytes, evict, cache, homes, if_absent)
+        )
 
     def set_bucket(
         self,
@@ -664,8 +706,8 @@ def _get_merged(native, key, resolve, level, timeout):
     return merging.finish(merged)
 
 
-def _update(native, key, change, ttl, expires_at, timeout):
-    update = yield native.begin_update(key, ttl, expires_at, timeout)
+def _update(native, key, change, ttl, expires_at, timeout, keep_ttl):
+    update = yield native.begin_update(key, ttl, expires_at, timeout, keep_ttl)
     while True:
         entry = yield update.value()
         value = yield change(None if entry is None else entry.value)

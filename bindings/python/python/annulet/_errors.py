@@ -13,6 +13,7 @@ class Error(Exception):
     - `retryable`: whether the same call may succeed later. It is false for a write with an unknown
       outcome in a strong bucket: call `Bucket.resolve` first.
     - `op_id`: the id of such a write, for `Bucket.resolve`.
+    - `reason`: the cause, such as `"quota"`, `"node_full"` or `"out_of_scope"`, or `None`.
     """
 
     def __init__(
@@ -22,12 +23,14 @@ class Error(Exception):
         outcome: Literal["not_applied", "unknown"] | None = None,
         retryable: bool = False,
         op_id: str | None = None,
+        reason: str | None = None,
     ) -> None:
         super().__init__(message)
         self.message = message
         self.outcome = outcome
         self.retryable = retryable
         self.op_id = op_id
+        self.reason = reason
 
     @property
     def kind(self) -> str:

@@ -28,8 +28,8 @@ _KEY_BYTES_MAX = 4096
 _KEY_BYTES_KEPT = 256
 # How many keys a selective `clear` deletes in one call.
 _CLEAR_BATCH = 1000
+_WRONG_MODE = "wrong_mode"
 # Parts of the client's messages. The conformance cases and the adapter tests depend on them.
-_NOT_STRONG = "requires a bucket of mode strong"
 _NOT_INTEGER = "not a 64-bit integer"
 _OVERFLOW = "overflow"
 
@@ -40,7 +40,7 @@ _is_probing = ContextVar("annulet_is_probing", default=False)
 
 def is_probe_result(error: BaseException) -> bool:
     """Whether an error only tells a store to fall back to an approximate operation."""
-    return _is_probing.get() and isinstance(error, InvalidInput) and _NOT_STRONG in error.message
+    return _is_probing.get() and isinstance(error, InvalidInput) and error.reason == _WRONG_MODE
 
 
 async def _probe(call: Awaitable[_T], *, has_fallback: bool) -> _T:
@@ -123,6 +123,20 @@ class Store:
     async def get(self, key: str, near: NearCache | None = None) -> Entry | None:
         return await self._bucket(near).get(self._key(key))
 
+    async def fill(self, key: str, compute: Callable[[], Any], ttl: float) -> Entry | None:
+        """Calls `get_or_compute`, or returns `None` if the bucket or the TTL does not allow it."""
+        if ttl <= 0 or self._connection.is_strong:
+            return None
+        try:
+            call = self._bucket().get_or_compute(self._key(key), compute, ttl=max(ttl, _TTL_MIN))
+            entry = await _probe(call, has_fallback=True)
+        except InvalidInput as error:
+            if error.reason != _WRONG_MODE:
+                raise
+            return None
+        # If it was not stored, this finds the value that won, or reports the outage.
+        return entry if entry.version else await self.get(key) or entry
+
     async def exists(self, key: str) -> bool:
         return await self._bucket().exists(self._key(key))
 
@@ -162,7 +176,7 @@ class Store:
             except _Superseded:
                 return None
             except InvalidInput as error:
-                if _NOT_STRONG not in error.message:
+                if error.reason != _WRONG_MODE:
                     raise
                 self._connection.is_strong = False
         entry = await self.get(key)
@@ -254,7 +268,7 @@ class Store:
             except InvalidInput as error:
                 if _NOT_INTEGER in error.message:
                     raise _not_integer(key) from error
-                if _OVERFLOW in error.message and _NOT_STRONG not in error.message:
+                if _OVERFLOW in error.message and error.reason != _WRONG_MODE:
                     raise OverflowError(error.message) from error
                 self._approximate_or_raise("incrementing a counter", error)
         return await self._increment_approximately(key, by, ttl)
@@ -304,7 +318,7 @@ class Store:
         return not (self._is_approximate and self._connection.is_strong is False)
 
     def _approximate_or_raise(self, action: str, error: InvalidInput) -> None:
-        if _NOT_STRONG not in error.message:
+        if error.reason != _WRONG_MODE:
             raise error
         if not self._is_approximate:
             raise self._framework.misconfigured(

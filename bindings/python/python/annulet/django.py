@@ -105,11 +105,18 @@ class AnnuletCache(BaseCache):
         timeout: float | None = DEFAULT_TIMEOUT,
         version: int | None = None,
     ) -> Any:
-        """Unlike `add`, this works in an lww bucket, where a race only stores a value twice."""
+        """In an lww bucket, concurrent misses compute once, and a delete meanwhile wins."""
         if (value := self.get(key, _MISSING, version)) is not _MISSING:
             return value
+
+        def compute() -> bytes:
+            return _dumps(default() if callable(default) else default)
+
+        key, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
+        if entry := finish(self._sync.fill(key, compute, ttl)):
+            return _loads(entry)
         value = default() if callable(default) else default
-        entry = finish(self._fill(self._sync, key, _dumps(value), timeout, version))
+        entry = finish(_add_and_get(self._sync, key, _dumps(value), ttl))
         return value if entry is None else _loads(entry)
 
     async def aget_or_set(
@@ -121,9 +128,15 @@ class AnnuletCache(BaseCache):
     ) -> Any:
         if (value := await self.aget(key, _MISSING, version)) is not _MISSING:
             return value
+
+        async def compute() -> bytes:
+            return await _from_async(_dumps, default() if callable(default) else default)
+
+        key, ttl = self.make_and_validate_key(key, version), self._ttl(timeout)
+        if entry := await self._async.fill(key, compute, ttl):
+            return await _from_async(_loads, entry)
         value = default() if callable(default) else default
-        data = await _from_async(_dumps, value)
-        entry = await self._fill(self._async, key, data, timeout, version)
+        entry = await _add_and_get(self._async, key, await _from_async(_dumps, value), ttl)
         return value if entry is None else await _from_async(_loads, entry)
 
     def touch(
@@ -207,14 +220,6 @@ class AnnuletCache(BaseCache):
         except KeyError:
             raise ValueError(f"Key '{key}' not found") from None
 
-    async def _fill(
-        self, store: Store, key: Any, data: bytes, timeout: float | None, version: int | None
-    ) -> Entry | None:
-        """Adds a value, and returns the stored one, which may be another caller's."""
-        key = self.make_and_validate_key(key, version)
-        await store.approximate().add(key, data, self._ttl(timeout))
-        return await store.get(key)
-
     def _near(self, *keys: Any) -> NearCache | None:
         # These are the caller's keys, because a `KEY_FUNCTION` can hide which are sessions.
         near = self._near_cache
@@ -259,6 +264,12 @@ class AnnuletCache(BaseCache):
         if timeout is DEFAULT_TIMEOUT:
             timeout = self.default_timeout
         return math.inf if timeout is None else float(timeout)
+
+
+async def _add_and_get(store: Store, key: str, data: bytes, ttl: float) -> Entry | None:
+    """Adds a value, and returns the stored one, which may be another caller's."""
+    await store.approximate().add(key, data, ttl)
+    return await store.get(key)
 
 
 async def _from_async(convert: Callable[..., _T], *arguments: Any) -> _T:

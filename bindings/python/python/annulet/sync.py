@@ -85,6 +85,8 @@ def _drive(steps):
             step = steps.send(step)
     except StopIteration as over:
         return over.value
+    finally:
+        steps.close()
 
 
 class _Iterator(ScanIterator):

@@ -101,6 +101,7 @@ class Client:
         evict: bool | None = None,
         cache: int | None = None,
         regions: Iterable[str] | None = None,
+        if_absent: bool = False,
     ) -> BucketPolicy:
         """Creates a bucket, and returns its policy. Requires the role `admin`.
 
@@ -114,6 +115,7 @@ class Client:
         - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
+        - `if_absent`: return an existing bucket of this name and mode, unchanged.
 
         `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
         exists, and `InvalidInput` if the policy is invalid.
@@ -280,6 +282,26 @@ class Bucket:
         value. That value is not stored: put it with the entry's context to replace the siblings.
         Raises `InvalidInput` in a bucket of another mode.
         """
+    def get_or_compute(
+        self,
+        key: _Key,
+        compute: Callable[[], _Value],
+        *,
+        ttl: _Duration | None = None,
+        locks: str | None = None,
+        wait: _Duration | None = None,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+    ) -> Entry:
+        """Returns the entry of a key in an `lww` bucket. A miss stores the result of `compute`.
+
+        Concurrent misses of this client share one computation, and a put or delete meanwhile wins.
+        In an outage the value is computed and returned, with an empty `version`.
+
+        - `locks`: the name of a strong bucket, so that usually only one of all clients computes.
+        - `wait`: how long to wait for other computations before computing too, by default 10 s.
+        - `timeout`: applies to each read and write, and not to `compute`.
+        """
     def exists(
         self,
         key: _Key,
@@ -316,7 +338,10 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> Written:
-        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it."""
+        """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it.
+
+        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs.
+        """
     def delete(
         self,
         key: _Key,
@@ -428,9 +453,11 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         timeout: _Duration | None = None,
+        keep_ttl: bool = False,
     ) -> Written:
         """Stores a value in a strong bucket only if the key has this version (compare-and-set).
 
+        With `keep_ttl`, the value keeps its expiry time.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
     def put_if_absent(
@@ -465,12 +492,16 @@ class Bucket:
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
         timeout: _Duration | None = None,
+        keep_ttl: bool = False,
     ) -> Written | None:
         """Atomically replaces a value in a strong bucket with the result of `change`.
 
         `change` receives the current value, or `None` if the key is absent. It returns the new
         value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
         so it must have no side effects. The timeout covers all attempts.
+
+        Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
+        `keep_ttl`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
 
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from annulet import Bucket as AsyncBucket
     from annulet.sync import Bucket, Client
     from annulet.testing import LocalCluster
 
@@ -69,3 +70,11 @@ def annulet_bucket(
         pytest.fail('annulet_bucket takes keyword arguments, as in mode="strong"', pytrace=False)
     with annulet_cluster.bucket(**(marker.kwargs if marker else {})) as bucket:
         yield bucket
+
+
+@pytest.fixture
+def annulet_async_bucket(annulet_bucket: Bucket) -> AsyncBucket:
+    """The bucket of annulet_bucket, with calls to await on any asyncio event loop."""
+    import annulet
+
+    return annulet.Bucket(cast(Any, annulet_bucket)._native, annulet_bucket.name)

@@ -59,6 +59,8 @@ public struct AnnuletError: Error, Hashable, Sendable {
     /// The id of a write with an unknown outcome in a strong bucket, for
     /// ``Bucket/resolve(_:operationID:)``.
     public let operationID: String?
+    /// The cause, such as `quota`, `node_full` or `out_of_scope`. Releases may add others.
+    public var reason: String?
 
     /// Creates an error, for use in tests.
     public init(
@@ -90,6 +92,7 @@ extension AnnuletError {
             Kind(rawValue: problem.kind) ?? .internal, problem.message,
             outcome: problem.outcome.flatMap(Outcome.init), isRetryable: problem.isRetryable,
             operationID: problem.opId)
+        reason = problem.reason
     }
 
     /// Converts an error that the native library threw.

@@ -72,6 +72,34 @@ public final class Bucket: Sendable {
         return try runSync { try merging.finish(merged: merged) }.map(Entry.init)
     }
 
+    /// Returns the entry of a key in an `lww` bucket. A miss stores the result of `compute`.
+    ///
+    /// Concurrent misses of this client share one computation, and a put or delete meanwhile wins.
+    /// In an outage the value is computed and returned, with an empty version.
+    ///
+    /// With `locks`, the name of a strong bucket, usually only one of all clients computes. After
+    /// `wait`, by default 10 seconds, a call stops waiting for others and computes too. `timeout`
+    /// applies to each read and write, and not to `compute`.
+    public func getOrCompute(
+        _ key: some Key, ttl: Duration? = nil, locks: String? = nil, wait: Duration? = nil,
+        level: Level? = nil, timeout: Duration? = nil,
+        isolation: isolated (any Actor)? = #isolation,
+        _ compute: () async throws -> Data
+    ) async throws -> Entry {
+        let key = key.keyBytes
+        try checkFits([key.count])
+        let options = FillOptions(
+            ttlMs: ttl?.milliseconds, locks: locks, waitMs: wait?.milliseconds,
+            level: level?.rawValue, timeoutMs: timeout?.milliseconds)
+        let fill = try runSync { try native.beginFill(key: key, options: options) }
+        defer { fill.leave() }
+        if isCached, !Task.isCancelled, let found = fill.hit() { return Entry(found) }
+        if let found = try await run({ try await fill.value(token: $0) }) { return Entry(found) }
+        let value = try await compute()
+        try checkFits([value.count], outcome: .notApplied)
+        return Entry(try await run { try await fill.commit(token: $0, value: value) })
+    }
+
     /// Returns whether a key has an unexpired value, without transferring the value.
     public func exists(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil, stale: Bool = false
@@ -263,23 +291,25 @@ public final class Bucket: Sendable {
 
     /// Stores a value in a strong bucket only if the key has this version (compare-and-set).
     ///
+    /// With `keepTTL`, the value keeps its expiry time.
+    ///
     /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
     @discardableResult
     public func put(
         _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration? = nil,
-        expiresAt: Date? = nil, timeout: Duration? = nil
+        expiresAt: Date? = nil, keepTTL: Bool = false, timeout: Duration? = nil
     ) async throws -> Written {
         try await putIfVersion(
-            key, value, version, ttl: ttl, expiresAt: expiresAt, timeout: timeout)
+            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: keepTTL, timeout: timeout)
     }
 
-    /// The earlier name of `put(_:_:ifVersion:ttl:expiresAt:timeout:)`.
+    /// The earlier name of `put(_:_:ifVersion:ttl:expiresAt:keepTTL:timeout:)`.
     @discardableResult
     public func putIfVersion(
         _ key: some Key, _ value: Data, _ version: String, ttl: Duration? = nil,
-        expiresAt: Date? = nil, timeout: Duration? = nil
+        expiresAt: Date? = nil, keepTTL: Bool = false, timeout: Duration? = nil
     ) async throws -> Written {
-        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt))
+        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt, keepTTL: keepTTL))
         try checkFits([key.count, value.count], outcome: .notApplied)
         let written = try await run {
             try await self.native.putIfVersion(
@@ -327,6 +357,9 @@ public final class Bucket: Sendable {
     /// value, or `nil` to delete the key. It is called again whenever another write intervenes, so
     /// it must have no side effects. The timeout covers all attempts.
     ///
+    /// Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
+    /// `keepTTL`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+    ///
     /// ```swift
     /// try await counts.update("visits") { old in
     ///     let count = old.flatMap { Int(String(decoding: $0, as: UTF8.self)) } ?? 0
@@ -337,11 +370,11 @@ public final class Bucket: Sendable {
     /// - Returns: The result of the write, or `nil` if the key was absent and stays absent.
     @discardableResult
     public func update(
-        _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, timeout: Duration? = nil,
-        isolation: isolated (any Actor)? = #isolation,
+        _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, keepTTL: Bool = false,
+        timeout: Duration? = nil, isolation: isolated (any Actor)? = #isolation,
         _ change: (Data?) async throws -> Data?
     ) async throws -> Written? {
-        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt))
+        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt, keepTTL: keepTTL))
         try checkFits([key.count], outcome: .notApplied)
         let native = native
         let update = try await run {
@@ -489,17 +522,52 @@ public final class Bucket: Sendable {
     }
 }
 
+// The signatures of earlier versions, for protocol conformances and references that name them in
+// full.
+extension Bucket {
+    /// A compare-and-set that replaces the expiry time.
+    @discardableResult
+    public func put(
+        _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration?, expiresAt: Date?,
+        timeout: Duration?
+    ) async throws -> Written {
+        try await putIfVersion(
+            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout)
+    }
+
+    /// A compare-and-set that replaces the expiry time.
+    @discardableResult
+    public func putIfVersion(
+        _ key: some Key, _ value: Data, _ version: String, ttl: Duration?, expiresAt: Date?,
+        timeout: Duration?
+    ) async throws -> Written {
+        try await putIfVersion(
+            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout)
+    }
+
+    /// An update that replaces the expiry time.
+    @discardableResult
+    public func update(
+        _ key: some Key, ttl: Duration?, expiresAt: Date?, timeout: Duration?,
+        isolation: isolated (any Actor)?, _ change: (Data?) async throws -> Data?
+    ) async throws -> Written? {
+        try await update(
+            key, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout,
+            isolation: isolation, change)
+    }
+}
+
 private func reading(_ level: Level?, _ timeout: Duration?, _ stale: Bool) -> ReadOptions {
     ReadOptions(level: level?.rawValue, timeoutMs: timeout?.milliseconds, stale: stale)
 }
 
 private func writing(
     _ level: Level?, _ timeout: Duration?, _ ttl: Duration? = nil, _ expiresAt: Date? = nil,
-    context: Data? = nil
+    context: Data? = nil, keepTTL: Bool = false
 ) -> WriteOptions {
     WriteOptions(
         level: level?.rawValue, timeoutMs: timeout?.milliseconds, ttlMs: ttl?.milliseconds,
-        expiresAtMs: expiresAt?.milliseconds, context: context)
+        expiresAtMs: expiresAt?.milliseconds, context: context, keepTtl: keepTTL)
 }
 
 private func scanning(

@@ -6,6 +6,7 @@ func run<Value: Sendable>(
     _ operation: @Sendable (Token) async throws -> Value
 ) async throws -> Value {
     let token = Token()
+    defer { flushLogs() }
     do {
         return try await withTaskCancellationHandler {
             try await operation(token)

@@ -106,6 +106,7 @@ public final class Client: Sendable {
     ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
     ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and the other defaults of a cache.
     ///   - regions: The home regions: the bucket is stored only there. The default is all regions.
+    ///   - ifAbsent: Return an existing bucket of this name and mode, unchanged.
     /// - Returns: The new bucket's policy.
     /// - Throws: ``AnnuletError`` of kind `conflict` if the bucket exists, and `invalidInput` if
     ///   the policy is invalid.
@@ -114,14 +115,14 @@ public final class Client: Sendable {
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
         readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
         merge: Merge? = nil, grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil,
-        cache: Int? = nil, regions: [String]? = nil
+        cache: Int? = nil, regions: [String]? = nil, ifAbsent: Bool = false
     ) async throws -> BucketPolicy {
         let options = BucketOptions(
             mode: mode?.rawValue, replicas: replicas.map(Int64.init),
             durability: durability?.rawValue, readLevel: readLevel?.rawValue,
             writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
             graceMs: grace?.milliseconds, maxBytes: maxBytes.map { Double($0) }, evict: evict,
-            cache: cache.map { Double($0) }, regions: regions)
+            cache: cache.map { Double($0) }, regions: regions, ifAbsent: ifAbsent)
         let made = try await run {
             try await self.native.createBucket(token: $0, name: name, options: options)
         }
@@ -226,6 +227,19 @@ public final class Client: Sendable {
 // The signatures of earlier versions, for protocol conformances and references that name them in
 // full.
 extension Client {
+    /// Creates a bucket that must not exist yet.
+    @discardableResult
+    public func createBucket(
+        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
+        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?, maxBytes: Int?,
+        evict: Bool?, cache: Int?, regions: [String]?
+    ) async throws -> BucketPolicy {
+        try await createBucket(
+            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
+            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: maxBytes,
+            evict: evict, cache: cache, regions: regions, ifAbsent: false)
+    }
+
     /// Creates a bucket without a size limit.
     @discardableResult
     public func createBucket(

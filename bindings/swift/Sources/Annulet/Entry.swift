@@ -91,6 +91,12 @@ public struct Count: Hashable, Sendable {
     public let value: Int64
     /// The expiry time, or `nil` if the counter never expires.
     public let expiresAt: Date?
+
+    /// Creates a count, for use in tests.
+    public init(value: Int64, expiresAt: Date? = nil) {
+        self.value = value
+        self.expiresAt = expiresAt
+    }
 }
 
 /// Whether a write with an unknown outcome was applied.

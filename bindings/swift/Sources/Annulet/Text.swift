@@ -25,7 +25,29 @@ extension Bucket {
             timeout: timeout)
     }
 
+    /// The same, and with `keepTTL` the value keeps its expiry time.
+    @discardableResult
+    public func put(
+        _ key: some Key, _ text: String, ifVersion version: String, keepTTL: Bool,
+        timeout: Duration? = nil
+    ) async throws -> Written {
+        try await put(key, Data(text.utf8), ifVersion: version, keepTTL: keepTTL, timeout: timeout)
+    }
+
+    /// Stores a value as JSON from this encoder, with the options of `put`.
+    @discardableResult
+    public func putJSON(
+        _ key: some Key, _ value: some Encodable, encoder: JSONEncoder, ttl: Duration? = nil,
+        expiresAt: Date? = nil, context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        try await put(
+            key, encoder.encode(value), ttl: ttl, expiresAt: expiresAt, context: context,
+            level: level, timeout: timeout)
+    }
+
     /// Stores a value as JSON, with the options of `put`.
+    ///
+    /// A `Date` becomes seconds since 2001. Pass an `encoder` if other languages read it.
     ///
     /// - Throws: Also `EncodingError`, if the value cannot be encoded.
     @discardableResult
@@ -60,6 +82,13 @@ extension Entry {
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
         try JSONDecoder().decode(type, from: value)
     }
+
+    /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
+    public func json<Value: Decodable>(
+        as type: Value.Type = Value.self, decoder: JSONDecoder
+    ) throws -> Value {
+        try decoder.decode(type, from: value)
+    }
 }
 
 extension ScanEntry {
@@ -69,6 +98,13 @@ extension ScanEntry {
     /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
         try JSONDecoder().decode(type, from: value)
+    }
+
+    /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
+    public func json<Value: Decodable>(
+        as type: Value.Type = Value.self, decoder: JSONDecoder
+    ) throws -> Value {
+        try decoder.decode(type, from: value)
     }
 }
 

@@ -638,6 +638,8 @@ fileprivate struct FfiConverterData: FfiConverterRustBuffer {
  */
 public protocol BucketProtocol: AnyObject, Sendable {
     
+    func beginFill(key: Data, options: FillOptions) throws  -> Fill
+    
     func beginMerge(token: Token, key: Data, options: ReadOptions) async throws  -> Merging
     
     func beginUpdate(token: Token, key: Data, options: WriteOptions) async throws  -> Update
@@ -743,6 +745,17 @@ open class Bucket: BucketProtocol, @unchecked Sendable {
 
     
 
+    
+open func beginFill(key: Data, options: FillOptions)throws  -> Fill  {
+    return try  FfiConverterTypeFill_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_bucket_begin_fill(
+            self.uniffiCloneHandle(),
+        FfiConverterData.lower(key),
+        FfiConverterTypeFillOptions_lower(options),uniffiCallStatus
+    )
+})
+}
     
 open func beginMerge(token: Token, key: Data, options: ReadOptions)async throws  -> Merging  {
     return
@@ -1502,6 +1515,175 @@ public func FfiConverterTypeClient_lift(_ handle: UInt64) throws -> Client {
 #endif
 public func FfiConverterTypeClient_lower(_ value: Client) -> UInt64 {
     return FfiConverterTypeClient.lower(value)
+}
+
+
+
+
+
+
+/**
+ * The steps of a `getOrCompute`.
+ */
+public protocol FillProtocol: AnyObject, Sendable {
+    
+    func commit(token: Token, value: Data) async throws  -> Entry
+    
+    func hit()  -> Entry?
+    
+    func leave() 
+    
+    func value(token: Token) async throws  -> Entry?
+    
+}
+/**
+ * The steps of a `getOrCompute`.
+ */
+open class Fill: FillProtocol, @unchecked Sendable {
+    fileprivate let handle: UInt64
+
+    /// Used to instantiate a [FFIObject] without an actual handle, for fakes in tests, mostly.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public struct NoHandle {
+        public init() {}
+    }
+
+    // TODO: We'd like this to be `private` but for Swifty reasons,
+    // we can't implement `FfiConverter` without making this `required` and we can't
+    // make it `required` without making it `public`.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    required public init(unsafeFromHandle handle: UInt64) {
+        self.handle = handle
+    }
+
+    // This constructor can be used to instantiate a fake object.
+    // - Parameter noHandle: Placeholder value so we can have a constructor separate from the default empty one that may be implemented for classes extending [FFIObject].
+    //
+    // - Warning:
+    //     Any object instantiated with this constructor cannot be passed to an actual Rust-backed object. Since there isn't a backing handle the FFI lower functions will crash.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public init(noHandle: NoHandle) {
+        self.handle = 0
+    }
+
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public func uniffiCloneHandle() -> UInt64 {
+        return try! rustCall { uniffi_annulet_swift_fn_clone_fill(self.handle, $0) }
+    }
+    // No primary constructor declared for this class.
+
+    deinit {
+        if handle == 0 {
+            // Mock objects have handle=0 don't try to free them
+            return
+        }
+
+        try! rustCall { uniffi_annulet_swift_fn_free_fill(handle, $0) }
+    }
+
+    
+
+    
+open func commit(token: Token, value: Data)async throws  -> Entry  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_fill_commit(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(value)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
+            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
+            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
+            liftFunc: FfiConverterTypeEntry_lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+open func hit() -> Entry?  {
+    return try!  FfiConverterOptionTypeEntry.lift(try! rustCall() {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_fill_hit(
+            self.uniffiCloneHandle(),uniffiCallStatus
+    )
+})
+}
+    
+open func leave()  {try! rustCall() {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_fill_leave(
+            self.uniffiCloneHandle(),uniffiCallStatus
+    )
+}
+}
+    
+open func value(token: Token)async throws  -> Entry?  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_fill_value(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
+            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
+            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
+            liftFunc: FfiConverterOptionTypeEntry.lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+
+    
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeFill: FfiConverter {
+    typealias FfiType = UInt64
+    typealias SwiftType = Fill
+
+    public static func lift(_ handle: UInt64) throws -> Fill {
+        return Fill(unsafeFromHandle: handle)
+    }
+
+    public static func lower(_ value: Fill) -> UInt64 {
+        return value.uniffiCloneHandle()
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> Fill {
+        let handle: UInt64 = try readInt(&buf)
+        return try lift(handle)
+    }
+
+    public static func write(_ value: Fill, into buf: inout [UInt8]) {
+        writeInt(&buf, lower(value))
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeFill_lift(_ handle: UInt64) throws -> Fill {
+    return try FfiConverterTypeFill.lift(handle)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeFill_lower(_ value: Fill) -> UInt64 {
+    return FfiConverterTypeFill.lower(value)
 }
 
 
@@ -2759,10 +2941,11 @@ public struct BucketOptions: Equatable, Hashable {
     public var evict: Bool?
     public var cache: Double?
     public var regions: [String]?
+    public var ifAbsent: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?) {
+    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?, ifAbsent: Bool) {
         self.mode = mode
         self.replicas = replicas
         self.durability = durability
@@ -2775,6 +2958,7 @@ public struct BucketOptions: Equatable, Hashable {
         self.evict = evict
         self.cache = cache
         self.regions = regions
+        self.ifAbsent = ifAbsent
     }
 
     
@@ -2804,7 +2988,8 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
                 maxBytes: FfiConverterOptionDouble.read(from: &buf), 
                 evict: FfiConverterOptionBool.read(from: &buf), 
                 cache: FfiConverterOptionDouble.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf)
+                regions: FfiConverterOptionSequenceString.read(from: &buf), 
+                ifAbsent: FfiConverterBool.read(from: &buf)
         )
     }
 
@@ -2821,6 +3006,7 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
         FfiConverterOptionBool.write(value.evict, into: &buf)
         FfiConverterOptionDouble.write(value.cache, into: &buf)
         FfiConverterOptionSequenceString.write(value.regions, into: &buf)
+        FfiConverterBool.write(value.ifAbsent, into: &buf)
     }
 }
 
@@ -3195,6 +3381,75 @@ public func FfiConverterTypeEntry_lower(_ value: Entry) -> RustBuffer {
 
 
 /**
+ * See [`facade::FillOptions`].
+ */
+public struct FillOptions: Equatable, Hashable {
+    public var ttlMs: Double?
+    public var locks: String?
+    public var waitMs: Double?
+    public var level: String?
+    public var timeoutMs: Double?
+
+    // Default memberwise initializers are never public by default, so we
+    // declare one manually.
+    public init(ttlMs: Double?, locks: String?, waitMs: Double?, level: String?, timeoutMs: Double?) {
+        self.ttlMs = ttlMs
+        self.locks = locks
+        self.waitMs = waitMs
+        self.level = level
+        self.timeoutMs = timeoutMs
+    }
+
+    
+
+    
+}
+
+#if compiler(>=6)
+extension FillOptions: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeFillOptions: FfiConverterRustBuffer {
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> FillOptions {
+        return
+            try FillOptions(
+                ttlMs: FfiConverterOptionDouble.read(from: &buf), 
+                locks: FfiConverterOptionString.read(from: &buf), 
+                waitMs: FfiConverterOptionDouble.read(from: &buf), 
+                level: FfiConverterOptionString.read(from: &buf), 
+                timeoutMs: FfiConverterOptionDouble.read(from: &buf)
+        )
+    }
+
+    public static func write(_ value: FillOptions, into buf: inout [UInt8]) {
+        FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
+        FfiConverterOptionString.write(value.locks, into: &buf)
+        FfiConverterOptionDouble.write(value.waitMs, into: &buf)
+        FfiConverterOptionString.write(value.level, into: &buf)
+        FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeFillOptions_lift(_ buf: RustBuffer) throws -> FillOptions {
+    return try FfiConverterTypeFillOptions.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeFillOptions_lower(_ value: FillOptions) -> RustBuffer {
+    return FfiConverterTypeFillOptions.lower(value)
+}
+
+
+/**
  * See [`facade::IncrementOptions`].
  */
 public struct IncrementOptions: Equatable, Hashable {
@@ -3256,6 +3511,63 @@ public func FfiConverterTypeIncrementOptions_lift(_ buf: RustBuffer) throws -> I
 #endif
 public func FfiConverterTypeIncrementOptions_lower(_ value: IncrementOptions) -> RustBuffer {
     return FfiConverterTypeIncrementOptions.lower(value)
+}
+
+
+/**
+ * See [`facade::LogRecord`].
+ */
+public struct LogRecord: Equatable, Hashable {
+    public var isWarning: Bool
+    public var message: String
+
+    // Default memberwise initializers are never public by default, so we
+    // declare one manually.
+    public init(isWarning: Bool, message: String) {
+        self.isWarning = isWarning
+        self.message = message
+    }
+
+    
+
+    
+}
+
+#if compiler(>=6)
+extension LogRecord: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeLogRecord: FfiConverterRustBuffer {
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> LogRecord {
+        return
+            try LogRecord(
+                isWarning: FfiConverterBool.read(from: &buf), 
+                message: FfiConverterString.read(from: &buf)
+        )
+    }
+
+    public static func write(_ value: LogRecord, into buf: inout [UInt8]) {
+        FfiConverterBool.write(value.isWarning, into: &buf)
+        FfiConverterString.write(value.message, into: &buf)
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeLogRecord_lift(_ buf: RustBuffer) throws -> LogRecord {
+    return try FfiConverterTypeLogRecord.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeLogRecord_lower(_ value: LogRecord) -> RustBuffer {
+    return FfiConverterTypeLogRecord.lower(value)
 }
 
 
@@ -3448,15 +3760,17 @@ public struct Problem: Equatable, Hashable {
     public var message: String
     public var outcome: String?
     public var isRetryable: Bool
+    public var reason: String?
     public var opId: String?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(kind: String, message: String, outcome: String?, isRetryable: Bool, opId: String?) {
+    public init(kind: String, message: String, outcome: String?, isRetryable: Bool, reason: String?, opId: String?) {
         self.kind = kind
         self.message = message
         self.outcome = outcome
         self.isRetryable = isRetryable
+        self.reason = reason
         self.opId = opId
     }
 
@@ -3480,6 +3794,7 @@ public struct FfiConverterTypeProblem: FfiConverterRustBuffer {
                 message: FfiConverterString.read(from: &buf), 
                 outcome: FfiConverterOptionString.read(from: &buf), 
                 isRetryable: FfiConverterBool.read(from: &buf), 
+                reason: FfiConverterOptionString.read(from: &buf), 
                 opId: FfiConverterOptionString.read(from: &buf)
         )
     }
@@ -3489,6 +3804,7 @@ public struct FfiConverterTypeProblem: FfiConverterRustBuffer {
         FfiConverterString.write(value.message, into: &buf)
         FfiConverterOptionString.write(value.outcome, into: &buf)
         FfiConverterBool.write(value.isRetryable, into: &buf)
+        FfiConverterOptionString.write(value.reason, into: &buf)
         FfiConverterOptionString.write(value.opId, into: &buf)
     }
 }
@@ -3725,15 +4041,17 @@ public struct WriteOptions: Equatable, Hashable {
     public var ttlMs: Double?
     public var expiresAtMs: Double?
     public var context: Data?
+    public var keepTtl: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(level: String?, timeoutMs: Double?, ttlMs: Double?, expiresAtMs: Double?, context: Data?) {
+    public init(level: String?, timeoutMs: Double?, ttlMs: Double?, expiresAtMs: Double?, context: Data?, keepTtl: Bool) {
         self.level = level
         self.timeoutMs = timeoutMs
         self.ttlMs = ttlMs
         self.expiresAtMs = expiresAtMs
         self.context = context
+        self.keepTtl = keepTtl
     }
 
     
@@ -3756,7 +4074,8 @@ public struct FfiConverterTypeWriteOptions: FfiConverterRustBuffer {
                 timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
                 ttlMs: FfiConverterOptionDouble.read(from: &buf), 
                 expiresAtMs: FfiConverterOptionDouble.read(from: &buf), 
-                context: FfiConverterOptionData.read(from: &buf)
+                context: FfiConverterOptionData.read(from: &buf), 
+                keepTtl: FfiConverterBool.read(from: &buf)
         )
     }
 
@@ -3766,6 +4085,7 @@ public struct FfiConverterTypeWriteOptions: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
         FfiConverterOptionDouble.write(value.expiresAtMs, into: &buf)
         FfiConverterOptionData.write(value.context, into: &buf)
+        FfiConverterBool.write(value.keepTtl, into: &buf)
     }
 }
 
@@ -4642,6 +4962,31 @@ fileprivate struct FfiConverterSequenceTypeBucketPolicy: FfiConverterRustBuffer 
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
+fileprivate struct FfiConverterSequenceTypeLogRecord: FfiConverterRustBuffer {
+    typealias SwiftType = [LogRecord]
+
+    public static func write(_ value: [LogRecord], into buf: inout [UInt8]) {
+        let len = Int32(value.count)
+        writeInt(&buf, len)
+        for item in value {
+            FfiConverterTypeLogRecord.write(item, into: &buf)
+        }
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> [LogRecord] {
+        let len: Int32 = try readInt(&buf)
+        var seq = [LogRecord]()
+        seq.reserveCapacity(Int(len))
+        for _ in 0 ..< len {
+            seq.append(try FfiConverterTypeLogRecord.read(from: &buf))
+        }
+        return seq
+    }
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
 fileprivate struct FfiConverterSequenceTypePair: FfiConverterRustBuffer {
     typealias SwiftType = [Pair]
 
@@ -4852,6 +5197,13 @@ public func connect(token: Token, options: ConnectOptions)async throws  -> Clien
             errorHandler: FfiConverterTypeFailure_lift
         )
 }
+public func takeLogs() -> [LogRecord]  {
+    return try!  FfiConverterSequenceTypeLogRecord.lift(try! rustCall() {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_func_take_logs(uniffiCallStatus
+    )
+})
+}
 public func counterAdd(value: Data?, amount: Int64)throws  -> Data  {
     return try  FfiConverterData.lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
         uniffiCallStatus in
@@ -4904,6 +5256,9 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_func_connect() != 60875) {
         return InitializationResult.apiChecksumMismatch
     }
+    if (uniffi_annulet_swift_checksum_func_take_logs() != 65469) {
+        return InitializationResult.apiChecksumMismatch
+    }
     if (uniffi_annulet_swift_checksum_func_counter_add() != 6892) {
         return InitializationResult.apiChecksumMismatch
     }
@@ -4914,6 +5269,9 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_func_set_of() != 3431) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_fill() != 22194) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 52123) {
@@ -5043,6 +5401,18 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_lock_unlock() != 59276) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_fill_commit() != 30434) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_fill_hit() != 3756) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_fill_leave() != 33944) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_fill_value() != 3005) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_merging_finish() != 10352) {

@@ -253,6 +253,11 @@ uint64_t uniffi_annulet_swift_fn_clone_bucket(uint64_t handle, RustCallStatus *_
 void uniffi_annulet_swift_fn_free_bucket(uint64_t handle, RustCallStatus *_Nonnull out_status
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_FILL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_FILL
+uint64_t uniffi_annulet_swift_fn_method_bucket_begin_fill(uint64_t ptr, RustBuffer key, RustBuffer options, RustCallStatus *_Nonnull out_status
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_MERGE
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_MERGE
 uint64_t uniffi_annulet_swift_fn_method_bucket_begin_merge(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
@@ -498,6 +503,36 @@ int8_t uniffi_annulet_swift_fn_method_lock_is_held(uint64_t ptr, RustCallStatus 
 uint64_t uniffi_annulet_swift_fn_method_lock_unlock(uint64_t ptr, uint64_t token
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_FILL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_FILL
+uint64_t uniffi_annulet_swift_fn_clone_fill(uint64_t handle, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FREE_FILL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FREE_FILL
+void uniffi_annulet_swift_fn_free_fill(uint64_t handle, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_COMMIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_COMMIT
+uint64_t uniffi_annulet_swift_fn_method_fill_commit(uint64_t ptr, uint64_t token, RustBuffer value
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_HIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_HIT
+RustBuffer uniffi_annulet_swift_fn_method_fill_hit(uint64_t ptr, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_LEAVE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_LEAVE
+void uniffi_annulet_swift_fn_method_fill_leave(uint64_t ptr, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_VALUE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_FILL_VALUE
+uint64_t uniffi_annulet_swift_fn_method_fill_value(uint64_t ptr, uint64_t token
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_MERGING
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_MERGING
 uint64_t uniffi_annulet_swift_fn_clone_merging(uint64_t handle, RustCallStatus *_Nonnull out_status
@@ -602,6 +637,12 @@ void uniffi_annulet_swift_fn_method_watch_stop(uint64_t ptr, RustCallStatus *_No
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_CONNECT
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_CONNECT
 uint64_t uniffi_annulet_swift_fn_func_connect(uint64_t token, RustBuffer options
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_TAKE_LOGS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_TAKE_LOGS
+RustBuffer uniffi_annulet_swift_fn_func_take_logs(RustCallStatus *_Nonnull out_status
+    
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_COUNTER_ADD
@@ -890,6 +931,12 @@ uint16_t uniffi_annulet_swift_checksum_func_connect(void
     
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_TAKE_LOGS
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_TAKE_LOGS
+uint16_t uniffi_annulet_swift_checksum_func_take_logs(void
+    
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_COUNTER_ADD
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_COUNTER_ADD
 uint16_t uniffi_annulet_swift_checksum_func_counter_add(void
@@ -911,6 +958,12 @@ uint16_t uniffi_annulet_swift_checksum_func_set_elements(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_SET_OF
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_FUNC_SET_OF
 uint16_t uniffi_annulet_swift_checksum_func_set_of(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_FILL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_FILL
+uint16_t uniffi_annulet_swift_checksum_method_bucket_begin_fill(void
     
 );
 #endif
@@ -1169,6 +1222,30 @@ uint16_t uniffi_annulet_swift_checksum_method_lock_is_held(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_LOCK_UNLOCK
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_LOCK_UNLOCK
 uint16_t uniffi_annulet_swift_checksum_method_lock_unlock(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_COMMIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_COMMIT
+uint16_t uniffi_annulet_swift_checksum_method_fill_commit(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_HIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_HIT
+uint16_t uniffi_annulet_swift_checksum_method_fill_hit(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_LEAVE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_LEAVE
+uint16_t uniffi_annulet_swift_checksum_method_fill_leave(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_VALUE
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_FILL_VALUE
+uint16_t uniffi_annulet_swift_checksum_method_fill_value(void
     
 );
 #endif

@@ -305,7 +305,8 @@ actor Runner {
                     durability: step["durability"]?.text.map(Durability.init(rawValue:)),
                     readLevel: read, writeLevel: write, ttl: ttl,
                     merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace,
-                    maxBytes: maxBytes, evict: evict, cache: whole(step, "cache"), regions: regions))
+                    maxBytes: maxBytes, evict: evict, cache: whole(step, "cache"), regions: regions,
+                    ifAbsent: step["if_absent"] == .flag(true)))
         case "set_bucket":
             let name = try name(step, "name")
             return .policy(
@@ -428,6 +429,17 @@ actor Runner {
             let isHighest = locks.values.allSatisfy { $0.token < lock.token }
             locks[try text(step["lock"])] = lock
             return .parts(["highest_token": .flag(isHighest)])
+        case "get_or_compute":
+            let (key, value) = (try key(step), bytes(try text(step["computes"])))
+            let deletes = step["deletes"] == .flag(true)
+            let found: Entry? = try await bucket.getOrCompute(
+                key, ttl: ttl, locks: step["locks"]?.text, wait: duration(step, "wait_ms"),
+                level: level, timeout: timeout
+            ) {
+                if deletes { try await bucket.delete(key) }
+                return value
+            }
+            return shown(found)
         case "cached":
             caches[try text(step["name"])] = try bucket.cached(
                 maxStale: duration(step, "max_stale_ms") ?? .zero,
@@ -465,12 +477,13 @@ actor Runner {
     ) async throws -> Shown {
         let (ttl, timeout) = (duration(step, "ttl_ms"), duration(step, "timeout_ms"))
         let expiresAt = instant(step, "expires_at_ms")
+        let keepTTL = step["keep_ttl"] == .flag(true)
         switch action {
         case "put_if_version":
             return .written(
                 try await bucket.putIfVersion(
                     key(step), stored(step), word(step, "version"), ttl: ttl, expiresAt: expiresAt,
-                    timeout: timeout))
+                    keepTTL: keepTTL, timeout: timeout))
         case "put_if_absent":
             return .written(
                 try await bucket.putIfAbsent(
@@ -482,7 +495,7 @@ actor Runner {
         case "update":
             let (remove, append) = (step["remove"] == .flag(true), step["append"]?.text ?? "")
             let written = try await bucket.update(
-                key(step), ttl: ttl, expiresAt: expiresAt, timeout: timeout
+                key(step), ttl: ttl, expiresAt: expiresAt, keepTTL: keepTTL, timeout: timeout
             ) { old in
                 remove ? nil : (old ?? Data()) + bytes(append)
             }

@@ -110,7 +110,7 @@ extension AnnuletError {
         [
             "kind": .text(kind.rawValue), "says": .text(message),
             "outcome": Part(outcome?.rawValue), "retryable": .flag(isRetryable),
-            "op_id": Part(operationID),
+            "op_id": Part(operationID), "reason": Part(reason),
         ]
     }
 }

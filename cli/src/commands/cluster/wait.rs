@@ -6,7 +6,7 @@ use crate::commands::bucket::moves::describe;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
 use annulet::admin::{BucketMoveStatus, MemberState, MemberStatus, Progress, View};
-use annulet::{Client, Error, ErrorKind};
+use annulet::{Client, Error, ErrorKind, Reason};
 use clap::Args;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -46,16 +46,21 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
     annulet_server::raise_open_files();
     let options = connect::options(common)?;
     let mut noted = (String::new(), None);
-    let mut note = |reason: String| {
+    let started = clock::now();
+    let mut note = |(reason, cause): (String, Option<Reason>)| {
         let is_due = noted.1.is_none_or(|at| clock::now() - at >= NOTE_EVERY);
-        let line = waiting_line(&reason, options.seeds.as_deref().unwrap_or_default());
+        let line = if cause == Some(Reason::Unreachable) && clock::now() - started < START_MAX {
+            let seeds = options.seeds.as_deref().unwrap_or_default();
+            format!("waiting for {} to start", listed(seeds))
+        } else {
+            format!("waiting: {reason}")
+        };
         if !common.json && is_due && line != noted.0 {
             output::note(&line);
             noted = (line, Some(clock::now()));
         }
         *why = reason;
     };
-    let started = clock::now();
     let pause = || sleep(((clock::now() - started) / 10).clamp(PAUSE_MIN, PAUSE_MAX));
     let client = loop {
         match options.clone().connect().await {
@@ -67,28 +72,21 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
     loop {
         match obstacle(&client, args.nodes.unwrap_or(1)).await {
             Ok(None) => return Ok(client),
-            Ok(Some(reason)) => note(reason),
+            Ok(Some(reason)) => note((reason, None)),
             Err(error) => note(transient(error)?),
         }
         pause().await;
     }
 }
 
-/// The errors of a normal start are not shown, unless the wait times out. They have no error kind
-/// of their own.
-fn waiting_line(reason: &str, seeds: &[String]) -> String {
-    let is_starting = reason.contains("node is starting") || reason.contains("Connection refused");
-    if is_starting && reason.starts_with("the cluster cannot be reached") {
-        return format!("waiting for {} to start", listed(seeds));
-    }
-    format!("waiting: {reason}")
-}
+/// The errors of a normal start are not shown for this long.
+const START_MAX: Duration = Duration::from_secs(30);
 
-/// The message of an error that waiting can cure.
-fn transient(error: Error) -> Result<String, Failure> {
+/// The message and reason of an error that waiting can cure.
+fn transient(error: Error) -> Result<(String, Option<Reason>), Failure> {
     match error.kind() {
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => {
-            Ok(error.message().to_owned())
+            Ok((error.message().to_owned(), error.reason()))
         }
         _ => Err(error.into()),
     }

@@ -173,6 +173,7 @@ impl<'a> Writer<'a> {
             level: self.requests.level(mode, Level::Quorum),
             timeout: Some(self.requests.timeout),
             ttl: expires_at_ms.map_or(Ttl::Never, Ttl::Until),
+            keep_ttl: false,
             context: None,
         }
     }

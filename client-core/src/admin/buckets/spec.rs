@@ -43,6 +43,8 @@ pub struct BucketSpec {
     /// Whether the bucket evicts its least recently used values at the limit, which requires mode
     /// `lww`. By default the limit is a quota: writes that grow the bucket fail with `Overloaded`.
     pub evict: Option<bool>,
+    /// When creating, return an existing bucket of the same name and mode, unchanged.
+    pub if_absent: bool,
     /// The replication factor per region, as in [`BucketOptions::replicas`].
     pub replicas: Option<u8>,
     /// Whether a write is acknowledged before or after its fsync. The default is `group`.
@@ -105,6 +107,7 @@ impl BucketSpec {
     pub(super) fn of(bucket: &BucketPolicy, view: &View) -> Self {
         let limit = view.size_limit(bucket.number);
         Self {
+            if_absent: false,
             mode: Some(bucket.mode),
             cache: None,
             max_bytes: limit.map(|limit| limit.max_bytes),

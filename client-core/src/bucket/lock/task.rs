@@ -189,6 +189,10 @@ impl Task {
             () = self.stopped() => return,
             () = self.renew() => {}
         }
+        let bucket = &self.claim.bucket;
+        if !bucket.client.shared().is_closed() {
+            tracing::warn!(bucket = %bucket.name, "a lock was lost, because it was not renewed");
+        }
         self.status.send_modify(|status| status.lease.until_ms = 0);
         self.position.leave();
         self.stopped().await;

@@ -188,7 +188,7 @@ impl Kind for WriteOptions {
     }
 
     fn allows_batch(&self) -> bool {
-        self.context.is_none()
+        self.context.is_none() && !self.keep_ttl
     }
 
     fn key(entry: &Self::Request) -> &Bytes {

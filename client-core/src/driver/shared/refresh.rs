@@ -180,7 +180,7 @@ impl Shared {
                      whether it is new; retry when more nodes are reachable: {}",
                     why.message()
                 );
-                Err(Error::new(why.kind(), what))
+                Err(Error::new(why.kind(), what).with_reason(why.reason()))
             }
             Ok(()) | Err(_) => Ok(()),
         }

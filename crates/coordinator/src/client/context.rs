@@ -3,7 +3,7 @@
 #[cfg(feature = "faults")]
 use super::Fault;
 use super::{Core, Home, Now};
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Reason, Result};
 use crate::{Attempt, Outgoing};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::KeyHash;
@@ -185,7 +185,7 @@ impl OpContext {
     /// The error for a bucket that is no longer in the view.
     pub fn bucket_deleted(&self) -> Error {
         let why = format!("bucket `{}` was deleted", self.bucket().name);
-        Error::new(ErrorKind::InvalidInput, why)
+        Error::new(ErrorKind::InvalidInput, why).with_reason(Reason::NoBucket)
     }
 
     /// The same operation at this level.
@@ -207,10 +207,11 @@ impl OpContext {
             return Ok(());
         }
         let why = format!(
-            "{what} requires a bucket of mode {mode}, but `{}` has mode {}",
+            "{what} requires a bucket of mode {mode}, but `{}` has mode {}: create one with \
+             `annulet bucket create NAME --mode {mode}`",
             bucket.name, bucket.mode
         );
-        Err(Error::new(ErrorKind::InvalidInput, why))
+        Err(Error::new(ErrorKind::InvalidInput, why).with_reason(Reason::WrongMode))
     }
 
     /// The same operation at the bucket's read level, unless the caller named one.

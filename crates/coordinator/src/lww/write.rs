@@ -118,6 +118,14 @@ impl WriteOperation {
         Self::of(start, Change::Record(record), 0)
     }
 
+    /// Makes the write keep its timestamp, and so lose to any higher version, as a
+    /// [fill](super::fill) must.
+    #[must_use]
+    pub fn without_restamps(mut self) -> Self {
+        self.restamps.is_disabled = true;
+        self
+    }
+
     /// A touch that sets `expiry` on the record of `head`. Attempts are numbered from `round`.
     ///
     /// # Errors

@@ -7,7 +7,7 @@
 //! The same knowledge lets a call at `local_quorum` fail over to another region.
 
 use crate::client::OpContext;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Reason, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -242,7 +242,9 @@ impl Breaker {
     /// `Unavailable` if every member is down, or every seed if the view is empty.
     pub fn check_cluster(&mut self, view: &View, now_ms: u64) -> Result<()> {
         if self.has_down(now_ms) && view.members.iter().all(|member| self.is_down(member.id)) {
-            return Err(self.reject("the cluster cannot be reached"));
+            return Err(self
+                .reject("the cluster cannot be reached")
+                .with_reason(Reason::Unreachable));
         }
         Ok(())
     }

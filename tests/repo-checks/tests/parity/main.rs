@@ -93,7 +93,7 @@ const LANGUAGES: [Language; 3] = [
             _ => format!("{}(", camel(name)),
         },
         after_parameters: ") ",
-        spelled: |name| camel(name.strip_suffix("_ms").unwrap_or(name)),
+        spelled: |name| camel(name.strip_suffix("_ms").unwrap_or(name)).replace("Ttl", "TTL"),
         behind_option: ": ",
         around_field: ["public let ", ": "],
         kind: |name| format!("= \"{name}\"\n"),
@@ -106,7 +106,11 @@ const ENTRIES: [(&str, &str); 2] = [
     ("ScanEntry", "client-core/src/scan.rs"),
 ];
 /// Multi-step operations of the façade, and the single call that wraps each in a package.
-const STEPS: [(&str, &str); 2] = [("begin_update", "update"), ("begin_merge", "get_merged")];
+const STEPS: [(&str, &str); 3] = [
+    ("begin_fill", "get_or_compute"),
+    ("begin_update", "update"),
+    ("begin_merge", "get_merged"),
+];
 /// Options that the packages expose as a separate method, and that method.
 const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
 /// Options that do not apply to a method. Strong buckets take no level, other modes no `stale`, and
@@ -128,6 +132,9 @@ const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 12] = [
     ("put_if_version", &["level", "context"]),
     ("touch", &["context"]),
 ];
+
+/// The only methods to which `keep_ttl` applies.
+const KEEPING_TTL: [&str; 2] = ["begin_update", "put_if_version"];
 
 /// Default values that mean "not set". Swift's `#isolation` is the caller's actor.
 const UNSET_DEFAULTS: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
@@ -245,7 +252,10 @@ impl Method {
         let meaningless = meaningless.map_or(&[][..], |(_, options)| options);
         let options = self.options.iter().flat_map(|options| fields(options));
         let meant = options.filter(|option| !meaningless.contains(&option.as_str()));
-        meant.collect()
+        let keeps_ttl = KEEPING_TTL.contains(&self.name.as_str());
+        meant
+            .filter(|option| option != "keep_ttl" || keeps_ttl)
+            .collect()
     }
 }
 

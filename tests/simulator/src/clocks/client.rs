@@ -3,7 +3,8 @@
 use super::Fault;
 use super::cluster::{Cluster, key_bytes};
 use annulet_coordinator::client::{Call, Core, Heard, Home, Now, OpContext};
-use annulet_coordinator::lww::write::WriteOperation;
+use annulet_coordinator::lww::fill::Plan;
+use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
 use annulet_coordinator::read::ReadOperation;
 use annulet_coordinator::siblings::put::SiblingsPut;
 use annulet_coordinator::siblings::{delete, read::SiblingsRead};
@@ -106,6 +107,35 @@ impl Client {
             }
         };
         Ok(Vec::from_iter(found))
+    }
+
+    /// The read of a fill. `None` after a hit or a failure.
+    pub(super) fn plan_fill(&mut self, cluster: &mut Cluster, key: Key) -> Option<Plan> {
+        let read = ReadOperation::new(self.begin(cluster, key).ok()?, false).ok()?;
+        let miss = self.drive(cluster, read).ok().filter(|done| !done.live)?;
+        let seen = miss.head.map(|head| head.version.stamp);
+        Plan::after_miss(&self.core, self.now(cluster), seen)
+    }
+
+    pub(super) fn commit_fill(
+        &mut self,
+        cluster: &mut Cluster,
+        key: Key,
+        Plan { stamp, .. }: Plan,
+        value: Bytes,
+        ttl_ms: u64,
+    ) -> Result<WriteDone> {
+        let start = self.begin(cluster, key)?;
+        let op = start.op;
+        let expiry = Some(op.first_sent_ms + ttl_ms);
+        if cluster.fault == Some(Fault::FillRestamped) {
+            self.core.next_stamp_after(&start, None, self.now(cluster));
+        }
+        let write = WriteOperation::new(start, Origin { stamp, op }, Some(value), expiry)?;
+        match cluster.fault {
+            Some(Fault::FillRestamped) => self.drive(cluster, write),
+            _ => self.drive(cluster, write.without_restamps()),
+        }
     }
 
     fn write(

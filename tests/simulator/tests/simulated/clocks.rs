@@ -1,6 +1,6 @@
 //! Wrong clocks on nodes and clients, judged by true time.
 
-use annulet_simulator::clocks::{Fault, future, run};
+use annulet_simulator::clocks::{Fault, fills, future, run};
 use annulet_simulator::tier::{by_tier, seeds};
 
 /// Seeds in which a client with a wrong clock finds its only node down, and writes once it is back.
@@ -46,4 +46,25 @@ fn each_broken_rule_is_detected() {
     }
     let refused = future::explore(1, Some(Fault::FutureMarkRefuses));
     assert_eq!(refused.map_err(|(oracle, _)| oracle), Err("writable"));
+}
+
+#[test]
+fn no_fill_survives_a_later_write() {
+    let run = |seed| fills::run(seed, None).unwrap_or_else(|why| panic!("SEED={seed}: {why:?}"));
+    let stored: Vec<_> = seeds(200, 3_000).map(run).collect();
+    assert!(stored.iter().sum::<usize>() > 3 * stored.len());
+}
+
+#[test]
+fn each_broken_rule_of_fills_is_detected() {
+    for fault in [
+        Fault::FillRestamped,
+        Fault::FillNotPaused,
+        Fault::FillSharedBlindly,
+    ] {
+        assert!(
+            (0..200).any(|seed| fills::run(seed, Some(fault)).is_err()),
+            "{fault:?}"
+        );
+    }
 }

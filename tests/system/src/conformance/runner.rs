@@ -166,6 +166,7 @@ impl Runner<'_> {
             "lock" | "is_held" | "release" => self.lock(step),
             "delete_prefix" | "clear" => self.delete_many(step),
             "put_json" | "get_text" | "get_json" => self.encoded(step),
+            "get_or_compute" => self.fill(step),
             "cached" => self.cached(step),
             "watch" | "next" | "close_watch" => self.watch(step),
             _ => self.write(step),
@@ -342,6 +343,7 @@ impl Runner<'_> {
             timeout_ms: float(step, "timeout_ms"),
             ttl_ms: float(step, "ttl_ms"),
             expires_at_ms: float(step, "expires_at_ms"),
+            keep_ttl: flag(step, "keep_ttl"),
             context: self.resolve_bytes(step, "context"),
         }
     }
@@ -462,6 +464,7 @@ impl Runner<'_> {
                     max_bytes: float(step, "max_bytes"),
                     evict: step["evict"].as_bool(),
                     cache: float(step, "cache"),
+                    if_absent: flag(step, "if_absent"),
                     regions,
                 };
                 self.policy_shown(step, wait(client.create_bucket(name, options))?)

@@ -124,6 +124,12 @@ impl From<Error> for Shown {
             ("kind", text(error.kind().as_str())),
             ("says", text(error.message())),
             ("outcome", outcome.map_or(Item::None, text)),
+            (
+                "reason",
+                error
+                    .reason()
+                    .map_or(Item::None, |reason| text(reason.as_str())),
+            ),
             ("retryable", Item::Flag(error.is_retryable())),
             ("op_id", op_id.map_or(Item::None, Item::Text)),
         ]))

@@ -24,6 +24,7 @@ const PATIENT: WriteOptions = WriteOptions {
     level: None,
     ttl: Ttl::Bucket,
     timeout: Some(Duration::from_secs(60)),
+    keep_ttl: false,
     context: None,
 };
 

@@ -7,7 +7,7 @@ use crate::scan::{PageLimits, ScanOperation};
 use crate::siblings::put::SiblingsPut;
 use crate::strong::{StrongOperation, Task};
 use crate::testing::*;
-use crate::{Coordinator, Error, ErrorKind, Outcome, Response, SendFailure};
+use crate::{Coordinator, Error, ErrorKind, Outcome, Reason, Response, SendFailure};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -116,6 +116,14 @@ impl Case {
         assert!(took_ms <= limit_ms, "{took_ms} ms for {self:?}");
         let error = rig.done.and_then(Result::err).expect("a failure");
         assert_eq!(error.kind(), self.kind, "{self:?}: {error}");
+        let reasons = [
+            (RefusalKind::Quota, Reason::Quota),
+            (RefusalKind::Full, Reason::NodeFull),
+            (RefusalKind::Forbidden, Reason::OutOfScope),
+        ];
+        let is_sent = |(kind, _): &(RefusalKind, Reason)| self.response == Ok(refusal(*kind));
+        let reason = reasons.into_iter().find(is_sent).map(|(_, reason)| reason);
+        assert_eq!(error.reason(), reason, "{self:?}: {error}");
         error
     }
 

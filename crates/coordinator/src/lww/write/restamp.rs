@@ -34,6 +34,7 @@ const FROM_THE_FUTURE: &str = "the key has a timestamp in the future, left by cl
 #[derive(Clone, Debug, Default)]
 pub(super) struct Restamps {
     count: u8,
+    pub(super) is_disabled: bool,
     /// It is above every version that its quorum held, so a higher one is a concurrent write.
     is_above_quorum: bool,
     /// A replica has stored it, or a hint was sent.
@@ -93,7 +94,7 @@ impl WriteOperation {
                 && !core.clock.yields_within_skew
                 && core.clock.is_latest(start.hash, start.op.sequence)
         };
-        if self.restamps.is_above_quorum || !overtakes {
+        if self.restamps.is_disabled || self.restamps.is_above_quorum || !overtakes {
             return false;
         }
         let is_put = record.head.kind == Kind::Value;
@@ -211,7 +212,7 @@ impl WriteOperation {
     /// Whether a new timestamp would get the write past this `closed` mark.
     pub(super) fn is_below(&self, closed: Stamp) -> bool {
         let head = self.change.head().filter(|_| !self.completed);
-        head.is_some_and(|head| head.newest() <= closed)
+        !self.restamps.is_disabled && head.is_some_and(|head| head.newest() <= closed)
     }
 
     /// Sends the write to all replicas again, with a timestamp above `above`.

@@ -153,7 +153,7 @@ pub struct Obstacle {
 impl Obstacle {
     /// Drops the outcome and op id of the error, because the other waiters have sent nothing.
     pub fn new(error: &Error, at_ms: u64) -> Self {
-        let error = refusal(error.kind(), error.message());
+        let error = refusal(error.kind(), error.message()).with_reason(error.reason());
         Self { error, at_ms }
     }
 

@@ -1,12 +1,33 @@
-//! The steps for near caches and watches.
+//! The steps for fills, near caches and watches.
 
-use super::{Done, Runner, float, text};
+use super::{Done, Runner, flag, float, text, wait};
 use crate::conformance::shown::{Item, Items, Shown};
 use annulet::WatchEvent;
-use annulet::facade::{Watch, WatchOptions};
+use annulet::facade::{FillOptions, Watch, WatchOptions, WriteOptions};
 use serde_json::Value;
 
 impl Runner<'_> {
+    pub(super) fn fill(&mut self, step: &Value) -> Done {
+        let bucket = self.bucket(step)?;
+        let key = self.key(step, &step["key"]);
+        let options = FillOptions {
+            ttl_ms: float(step, "ttl_ms"),
+            locks: text(step, "locks").map(Into::into),
+            wait_ms: float(step, "wait_ms"),
+            level: text(step, "level").map(Into::into),
+            timeout_ms: float(step, "timeout_ms"),
+        };
+        let fill = bucket.begin_fill(key.clone(), options);
+        if let found @ Some(_) = wait(fill.value())? {
+            return Ok(found.into());
+        }
+        if flag(step, "deletes") {
+            wait(bucket.delete(key, WriteOptions::default()))?;
+        }
+        let value = self.stored(step, "computes").expect("a value");
+        Ok(Some(wait(fill.commit(value))?).into())
+    }
+
     pub(super) fn cached(&mut self, step: &Value) -> Done {
         let max_stale_ms = float(step, "max_stale_ms").expect("a duration");
         let max_bytes = float(step, "max_bytes").expect("a size");

@@ -102,7 +102,14 @@ fn senders(operation: &Operation) -> &'static str {
 }
 
 fn is_forbidden(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Forbidden)
+    // Gateways before 0.6.0 match the first two.
+    let sentences = [
+        "does not permit access to bucket",
+        "permits only reading",
+        "role peer",
+    ];
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Forbidden
+        && sentences.iter().any(|sentence| refusal.message.contains(sentence)))
 }
 
 async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes(frames: bool) {

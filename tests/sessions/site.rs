@@ -1,0 +1,69 @@
+//! The site of `sites.py`, in axum.
+
+use annulet::ConnectOptions;
+use annulet::tower_sessions::Store;
+use axum::Router;
+use axum::extract::Form;
+use axum::http::StatusCode;
+use axum::routing::get;
+use serde_json::{Map, Value, json};
+use std::collections::HashMap;
+use tokio::net::{TcpListener, TcpStream};
+use tower_sessions::cookie::time::Duration;
+use tower_sessions::{Expiry, Session, SessionManagerLayer};
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+async fn run(session: Session, steps: &str) -> Result<String, Failure> {
+    session.get_value("user").await?;
+    for (step, argument) in serde_json::from_str::<Vec<(String, Value)>>(steps)? {
+        match step.as_str() {
+            "set" => {
+                for (field, value) in argument.as_object().ok_or("not an object")? {
+                    session.insert(field, value).await?;
+                }
+            }
+            "login" => {
+                session.cycle_id().await?;
+                session.insert("user", argument).await?;
+            }
+            "logout" => session.flush().await?,
+            _ => {
+                let gate = TcpStream::connect(format!("127.0.0.1:{argument}")).await?;
+                gate.peek(&mut [0]).await?;
+            }
+        }
+    }
+    let mut shown = Map::new();
+    for field in ["user", "cart"] {
+        let value = session.get_value(field).await?;
+        shown.extend(value.map(|value| (field.into(), value)));
+    }
+    Ok(Value::from(shown).to_string())
+}
+
+async fn page(
+    session: Session,
+    Form(query): Form<HashMap<String, String>>,
+) -> Result<String, (StatusCode, String)> {
+    let shown = run(session, &query["steps"]).await;
+    shown.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    let arguments: Vec<_> = std::env::args().collect();
+    let options = ConnectOptions {
+        url: Some(arguments[2].clone()),
+        ..ConnectOptions::default()
+    };
+    let store = Store::new(options.connect().await?.bucket("web")).with_user_field("user");
+    let expiry = Expiry::OnInactivity(Duration::seconds(arguments[3].parse()?));
+    let app = Router::new()
+        .route("/", get(page))
+        .route("/about", get(async || "{}"))
+        .layer(SessionManagerLayer::new(store).with_expiry(expiry));
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    println!("{}", json!({"port": listener.local_addr()?.port()}));
+    Ok(axum::serve(listener, app).await?)
+}
