@@ -1,6 +1,7 @@
 """The figures of the sustained benchmark."""
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -46,12 +47,13 @@ class Clock:
         return self.now
 
 
-def test_a_slow_sampler_ends_with_the_load(monkeypatch, tmp_path) -> None:
+def test_a_slow_sampler_ends_with_the_load(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     clock = Clock()
     monkeypatch.setattr(stores, "time", clock)
     monkeypatch.setattr(stores, "process_field", lambda *_: 0)
     for cost, count in [(0.1, 61), (1.5, 31)]:
         samples = stores.sample(60, partial(clock.sleep, cost), [0], [tmp_path])
-        assert (len(samples), samples[-1].seconds) == (count, pytest.approx(60 + cost))
+        assert len(samples) == count
+        assert samples[-1].seconds == pytest.approx(60 + cost)
     with pytest.raises(BenchError, match="too busy"):
         stores.sample(60, partial(clock.sleep, 5), [0], [tmp_path])
