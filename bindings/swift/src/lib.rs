@@ -13,6 +13,9 @@
 //! - [`token`][]: cancellation
 //! - [`options`], [`values`]: conversion of options and results
 
+// UniFFI passes an error by value, and cannot export a box.
+#![allow(clippy::result_large_err)]
+
 uniffi::setup_scaffolding!("annulet");
 
 /// For Rust's allocations only; the host program keeps its own allocator.
