@@ -51,6 +51,19 @@ impl Bench {
         assert!(self.files(".sst").is_disjoint(&before));
     }
 
+    /// The writes can leave a backlog for RocksDB's own compactions.
+    #[cfg(target_os = "linux")]
+    #[expect(clippy::disallowed_methods, reason = "it polls with a bound")]
+    fn await_compactions(&self) {
+        for _ in 0..6_000 {
+            if self.store.usage().pending_compaction == 0 {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("{:?}", self.store.usage());
+    }
+
     fn holds(&self, bytes: &[u8]) -> bool {
         self.files("").iter().any(|name| {
             let content = std::fs::read(self.directory.path().join(name)).unwrap_or_default();
@@ -121,6 +134,7 @@ fn long_tier_an_erasure_of_an_idle_store_writes_less_than_twice_its_size() {
         count.unwrap().parse().unwrap()
     };
     let bench = Bench::with_several_levels();
+    bench.await_compactions();
     let size = bench.reclaim();
     let before = written();
     bench.erase_in_one_pass(|| ());
