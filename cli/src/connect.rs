@@ -42,6 +42,20 @@ pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
     })
 }
 
+/// The same for a process that runs for long, and whose client should be able to read its profile
+/// again. Resolved options no longer name the profile.
+pub(crate) fn following_profile(common: &Common) -> Result<ConnectOptions, Failure> {
+    let given = ConnectOptions {
+        profile: common.profile.clone(),
+        ..ConnectOptions::default()
+    };
+    if given.resolve()?.lazy {
+        options(common)
+    } else {
+        Ok(given)
+    }
+}
+
 /// Connects and selects the target bucket.
 pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session, Failure> {
     let options = options(common)?;

@@ -5,6 +5,7 @@ pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod record;
 pub(crate) mod restore;
+mod space;
 pub(crate) mod state;
 
 use crate::commands::cluster::status::counted;

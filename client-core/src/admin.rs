@@ -61,6 +61,7 @@
 mod auto_remove;
 pub(crate) mod buckets;
 mod changes;
+mod clear;
 mod clocks;
 mod compact;
 mod features;
@@ -82,6 +83,8 @@ mod top;
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
 pub use annulet_protocol::auto_remove::{AutoRemove, Hold, Removal};
+#[doc(inline)]
+pub use annulet_protocol::disk::DiskSpace;
 #[doc(inline)]
 pub use annulet_protocol::features::Holdout;
 #[doc(inline)]
@@ -128,10 +131,14 @@ pub use annulet_ring::rebalance::plan::{
     JoiningNode, MemberPlan, PlanNode, RebalancePlan, RegionZones, RingChange, Transfer,
     UnusableCapacity, UnusableCause,
 };
+#[doc(inline)]
+pub use annulet_ring::rebalance::projection::NodeSpace;
 pub use auto_remove::AutoRemoveChanges;
 pub use buckets::BucketSpec;
 pub use features::FeatureStatus;
 pub use members::MemberChanges;
 pub use moves::{BucketMoveSpec, BucketMoveStatus, MovePhase};
+#[doc(hidden)]
+pub use plan::disks;
 pub use plan::{MoveProgress, Progress, ReplicaProgress};
 pub use repair::{BucketSize, MemberRepair, Repair, RepairProgress, RepairState, RepairStatus};

@@ -159,8 +159,8 @@ impl Client {
     ///
     /// # Errors
     /// `InvalidInput` if the profile's files cannot be used, `Unauthorized` if the nodes reject its
-    /// certificate, `Unavailable` if no node responds within 5 s. Downloading the view, which is
-    /// slow in a large cluster, may take up to a minute.
+    /// certificate, `Unavailable` if no node responds within 5 s. A slow DNS lookup, or the
+    /// download of a large cluster's view, may take up to a minute.
     pub async fn connect(profile: Profile) -> Result<Self> {
         let config = Config::of(&profile);
         Self::connect_with(profile, config).await
@@ -402,8 +402,8 @@ impl Client {
     pub async fn members(&self) -> Vec<MemberStatus> {
         let view = self.connected_view().await;
         let shares = shares(&view);
-        let each = view.members.iter().zip(shares).map(|(member, share)| {
-            let member = member.clone();
+        let each = view.members.to_vec().into_iter().zip(shares);
+        let each = each.map(|(member, share)| {
             async move {
                 let probe = self.probe(&member.address).await;
                 // Do not wait for a second timeout.
@@ -647,6 +647,7 @@ impl Client {
         path: &str,
         limit: Duration,
     ) -> std::result::Result<(StatusCode, Bytes), SendFailure> {
+        self.shared().dialer.resolve(address).await?;
         let ask = async { self.connect_to(address).await?.get_any(path).await };
         tokio::time::timeout(limit, ask).await.unwrap_or_else(|_| {
             let why = format!("no response within {} ms", limit.as_millis());

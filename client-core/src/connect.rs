@@ -12,6 +12,7 @@ mod url;
 use crate::client::Client;
 use crate::config::Config;
 use crate::driver::bootstrap::{Bootstrap, empty_view};
+use crate::driver::rediscovery::Rediscovery;
 use crate::driver::shared::{Parts, Shared};
 use crate::net::dialer::Dialer;
 use crate::net::tls::Credentials;
@@ -132,7 +133,7 @@ impl ConnectOptions {
     /// `InvalidInput` if a setting is missing or cannot be used. Unless the client is lazy, also
     /// `Unauthorized` if a certificate is refused, and `Unavailable` if no node responds.
     pub async fn connect(&self) -> Result<Client> {
-        self.resolve()?.prepare()?.connect().await
+        self.resolve_with(&[])?.prepare()?.connect().await
     }
 
     /// Returns these options completed from the URL, the environment and the profile: the settings
@@ -153,10 +154,14 @@ impl ConnectOptions {
     /// # Errors
     /// `InvalidInput` if a source is malformed, or none has the seeds or one of the credentials.
     pub fn resolve(&self) -> Result<Self> {
-        self.resolve_with(&[])
+        Ok(Self {
+            profile: None,
+            ..self.resolve_with(&[])?
+        })
     }
 
-    /// [`resolve`](Self::resolve) with variables that override those of the process.
+    /// [`resolve`](Self::resolve) with variables that override those of the process. The result's
+    /// `profile` is the file that its seeds came from.
     pub(crate) fn resolve_with(&self, variables: &[(String, String)]) -> Result<Self> {
         sources::resolve(self.clone(), &sources::Process(variables))
     }
@@ -188,7 +193,7 @@ impl ConnectOptions {
             },
             bucket: self.bucket.unwrap_or_else(|| DEFAULT_BUCKET.into()),
             cached: view_cache.as_ref().and_then(ViewCache::load),
-            view_cache,
+            rediscovery: Rediscovery::new(self.profile, view_cache),
             lazy: self.lazy,
             connect_timeout: self.connect_timeout,
             circuit_breaker: self.circuit_breaker,
@@ -260,7 +265,7 @@ pub(crate) struct Prepared {
     dialer: Dialer,
     home: Home,
     bucket: String,
-    view_cache: Option<ViewCache>,
+    rediscovery: Rediscovery,
     /// The view cached by an earlier run.
     cached: Option<View>,
     lazy: bool,
@@ -289,7 +294,7 @@ impl Prepared {
             bootstrap,
             seeds: self.seeds,
             default_bucket: self.bucket,
-            view_cache: self.view_cache,
+            rediscovery: self.rediscovery,
             incarnation,
         });
         match (self.lazy, self.connect_timeout) {

@@ -13,6 +13,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod breaker;
 pub(crate) mod key_lock;
 pub(crate) mod pacer;
+pub(crate) mod rediscovery;
 pub(crate) mod run;
 pub(crate) mod shared;
 pub(crate) mod time;

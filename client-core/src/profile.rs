@@ -105,11 +105,12 @@ impl Profile {
             return Self::load(Path::new(&path));
         }
         let advice = || Self::not_found(&format!("set {PROFILE_VARIABLE}"));
-        Self::search()?.ok_or_else(advice)
+        Ok(Self::search()?.ok_or_else(advice)?.0)
     }
 
-    /// The profile in this directory, a parent, or the user's configuration directory.
-    pub(crate) fn search() -> Result<Option<Self>> {
+    /// The profile in this directory, a parent, or the user's configuration directory, and its
+    /// path.
+    pub(crate) fn search() -> Result<Option<(Self, PathBuf)>> {
         let here = std::env::current_dir().unwrap_or_default();
         let local = here
             .ancestors()
@@ -122,7 +123,7 @@ impl Profile {
                  {PROFILE_VARIABLE} to it",
                 path.display()
             ))),
-            Some(path) => Self::load(&path).map(Some),
+            Some(path) => Ok(Some((Self::load(&path)?, path))),
             None => Ok(None),
         }
     }

@@ -110,7 +110,7 @@ fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> 
         default_bucket: "b".into(),
         core,
         seeds,
-        view_cache: None,
+        rediscovery: Default::default(),
         incarnation,
     }))
 }

@@ -146,6 +146,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: annulet_rebuild_shortfall_bytes{job="annulet",instance="kv-1"}
+        values: 4096x35
+      - series: annulet_rebuild_shortfall_bytes{job="annulet",instance="kv-2"}
+        values: 0x35
+    alert_rule_test:
+      - { alertname: AnnuletNoSpaceForRebuild, eval_time: 29m, exp_alerts: [] }
+      - alertname: AnnuletNoSpaceForRebuild
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet }
+            exp_annotations:
+              summary: The disks of annulet could not take the data of its largest node.
+              runbook: docs/operations/full-disks.md#keep-space-for-a-rebuild
+
+  - interval: 1m
+    input_series:
       - series: annulet_disk_free_bytes{job="annulet",instance="kv-1"}
         values: 19x15
       - series: annulet_disk_free_bytes{job="annulet",instance="kv-2"}

@@ -85,6 +85,15 @@ groups:
           summary: '{{ $labels.instance }} refuses new values because its disk is full.'
           runbook: docs/operations/troubleshooting.md#disk-full
 
+      # Only the controller reports it, and that role can move to another node.
+      - alert: AnnuletNoSpaceForRebuild
+        expr: max by (job) (annulet_rebuild_shortfall_bytes) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disks of {{ $labels.job }} could not take the data of its largest node.'
+          runbook: docs/operations/full-disks.md#keep-space-for-a-rebuild
+
       - alert: AnnuletSlowDisk
         expr: avg_over_time(annulet_disk_slow[5m]) > 0.25
         for: 5m

@@ -126,7 +126,11 @@ impl Redis {
         let answer = match work {
             Work::Command(command) => self.store.execute(database, command, departure).await,
             Work::Transaction(commands, watch) => {
-                Box::pin(self.store.transaction(database, commands, watch)).await
+                Box::pin(
+                    self.store
+                        .transaction(database, commands, watch, &departure),
+                )
+                .await
             }
             Work::Watch(key) => match Box::pin(self.store.watch(database, key)).await {
                 Ok(watch) => return (id, Outcome::Watching(watch)),

@@ -227,7 +227,6 @@ fn forwarding_backlogs(state: &State) -> Vec<RegionBacklog> {
 pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError> {
     let report = in_store(state, |state| {
         let view = state.view();
-        let usage = state.pipeline.engine().usage();
         let health = Some(node_health(state));
         let rate = state.workers().rate_meter.lock().rate();
         let streamer = state.workers().streamer.lock();
@@ -235,7 +234,7 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
         let report = StatusReport {
             node: state.node,
             epoch: view.epoch,
-            stored_bytes: usage.unflushed + usage.tables + usage.blobs,
+            stored_bytes: state.stored_bytes(),
             copies: streamer.states(&view, state.node),
             copied_bytes_per_second: rate.bytes,
             copied_ppm_per_second: rate.copied_ppm,
@@ -277,6 +276,8 @@ fn node_health(state: &State) -> NodeHealth {
         .tls()
         .expiry()
         .imminent_ms(crate::clock::now_ms());
+    health.disk = state.disk_space();
+    health.lost_peers = state.peers.lost().into_iter().take(NAMED_MAX).collect();
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));

@@ -10,6 +10,7 @@
 //! is reused briefly.
 
 use crate::clock;
+use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::message::DiskState;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::fs::{self, File};
@@ -147,20 +148,16 @@ impl Disk {
         !self.is_below(least, clock::mono_ms(), || self.space())
     }
 
-    /// Whether there is space to catch up on ranges that this node already holds. Moves that free
-    /// space wait for that, so it may use more of the reserve than repairs can.
-    pub(crate) fn takes_copies(&self) -> bool {
-        // The rest is needed for compaction.
-        let least = self.bounds.reserve_bytes / 8 * 3;
-        !self.space().is_ok_and(|space| space.free < least)
-    }
-
-    /// The bytes that can be written before the disk counts as filling or full. 0 if the space
-    /// cannot be measured.
-    pub(crate) fn spare_bytes(&self) -> u64 {
-        let Space { free, total } = self.space().unwrap_or_default();
-        let above_soft = total / 100 * u64::from(100u32.saturating_sub(self.bounds.soft_percent));
-        free.saturating_sub(above_soft.max(self.bounds.reserve_bytes))
+    /// The space with its thresholds, but without the size of the store. `None` if it cannot be
+    /// measured.
+    pub(crate) fn measure(&self) -> Option<DiskSpace> {
+        let Space { free, total } = self.space().ok()?;
+        let Bounds {
+            reserve_bytes,
+            soft_percent,
+            ..
+        } = self.bounds;
+        Some(DiskSpace::new(total, free, reserve_bytes, soft_percent))
     }
 
     /// Whether the free space is below `least`, which must not exceed the reserve.

@@ -6,6 +6,7 @@
 //! | `GET /v1/frames` | the same | 101, and then requests and replies as frames |
 //! | `POST /v1/changes` | the same | the changed keys of a bucket, once there are any |
 //! | `GET /v1/view` | the same | the view, compressed if the caller accepts zstd |
+//! | `POST /v1/clearing?bucket=N` | the same | 200, after logging that the caller clears a bucket |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
 //! | `POST /v1/buckets` | admin | the created, changed or deleted bucket |
 //! | `POST /v1/members` | admin; a peer that joins | the admitted or changed member |
@@ -38,8 +39,10 @@
 //! - `key_queue`: turns on hot keys; `top`: samples of keys; `watch`: change notices
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
+//! - [`audit`]: the log of administrative changes and refusals
 
 pub(crate) mod accept;
+pub(crate) mod audit;
 mod body;
 mod frames;
 mod handshake;
@@ -72,11 +75,13 @@ use crate::tls::role::{Caller, Role};
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::{DiskState, FailureKind};
+use audit::{Command, Entry};
 use body::Arriving;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, StatusCode};
 use respond::{Refused, Response, plain, refusal};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -86,6 +91,7 @@ enum Endpoint {
     Ops,
     Frames,
     Changes,
+    Clearing,
     View,
     Hints,
     Quarantine,
@@ -117,6 +123,7 @@ impl Endpoint {
             "/v1/ops" => Self::Ops,
             "/v1/frames" => Self::Frames,
             "/v1/changes" => Self::Changes,
+            "/v1/clearing" => Self::Clearing,
             "/v1/view" => Self::View,
             "/v1/hints" => Self::Hints,
             "/v1/hints/quarantine" => Self::Quarantine,
@@ -153,7 +160,7 @@ impl Endpoint {
             Self::View | Self::Metadata | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
             Self::Repair | Self::Summary | Self::Top | Self::Frames => Method::GET,
-            Self::PrepareStop => Method::POST,
+            Self::PrepareStop | Self::Clearing => Method::POST,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -169,6 +176,7 @@ impl Endpoint {
             Self::Ops => "ops",
             Self::Frames => "frames",
             Self::Changes => "changes",
+            Self::Clearing => "clearing",
             Self::View => "view",
             Self::Hints => "hints",
             Self::Quarantine => "hints_quarantine",
@@ -201,7 +209,7 @@ impl Endpoint {
             Self::Metadata | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
-            Self::Quarantine | Self::Changes | Self::Frames => false,
+            Self::Quarantine | Self::Changes | Self::Frames | Self::Clearing => false,
             Self::Heartbeat | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
             Self::TrustClocks | Self::Top | Self::Reads | Self::PrepareStop => false,
         }
@@ -221,7 +229,7 @@ impl Endpoint {
             | Self::StartRepair
             | Self::Quarantine => Some(&[Role::Admin]),
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
-            Self::Changes | Self::Frames => Self::Ops.roles(open_data),
+            Self::Changes | Self::Frames | Self::Clearing => Self::Ops.roles(open_data),
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A node sends its own request when it joins, and before it stops.
             Self::Members | Self::PrepareStop => Some(&[Role::Admin, Role::Peer]),
@@ -238,6 +246,13 @@ const INTRODUCTION_WAIT: Duration = Duration::from_secs(2);
 
 /// The status under which cancelled requests are counted, as in proxies.
 const CANCELLED: u16 = 499;
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    caller: Arc<Caller>,
+    address: SocketAddr,
+}
 
 /// Counts a request when dropped, so that cancelled requests count too.
 struct Counted<'a> {
@@ -264,7 +279,7 @@ pub fn is_in_request() -> bool {
 
 pub(crate) async fn handle(
     state: Arc<State>,
-    caller: Arc<Caller>,
+    origin: Origin,
     request: Request<Arriving>,
 ) -> Response {
     let endpoint = Endpoint::at(request.uri().path());
@@ -282,7 +297,7 @@ pub(crate) async fn handle(
         )),
         Some(endpoint) => {
             IN_REQUEST
-                .scope((), answer(&state, &caller, endpoint, request))
+                .scope((), answer(&state, &origin, endpoint, request))
                 .await
         }
     };
@@ -293,15 +308,19 @@ pub(crate) async fn handle(
 
 async fn answer(
     state: &Arc<State>,
-    caller: &Caller,
+    origin: &Origin,
     endpoint: Endpoint,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let caller = &*origin.caller;
     if !endpoint.methods().any(|method| method == request.method()) {
         return Err(respond::wrong_method(endpoint.methods()));
     }
-    if let Some(roles) = endpoint.roles(state.open_data) {
-        admit(caller, roles)?;
+    if let Some(roles) = endpoint.roles(state.open_data)
+        && let Err(refused) = admit(caller, roles)
+    {
+        Box::pin(audit::refused(state, origin, endpoint, request, &refused)).await;
+        return Err(refused);
     }
     // After a disk loss, the local log may lack votes and epochs that this member had.
     if endpoint.uses_metadata_log()
@@ -315,13 +334,18 @@ async fn answer(
         let kind = FailureKind::Unavailable;
         return Err(refusal(status, kind, why));
     }
+    let audited = |name| {
+        let command = Command::named(name).with_node(&state.view(), state.node);
+        Entry::begin(state, origin, command)
+    };
     match endpoint {
+        Endpoint::Clearing => audit::clearing(state, origin, request.uri()),
         Endpoint::Ops => ops::answer(state, request, caller).await,
         Endpoint::Frames => frames::upgrade(state, &request),
         Endpoint::Changes => watch::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
-        Endpoint::Quarantine => quarantine::answer(state, request).await,
+        Endpoint::Quarantine => quarantine::answer(state, origin, request).await,
         Endpoint::Status => status::status(state).await,
         Endpoint::Summary => survey::summary(state).await,
         Endpoint::Survey => survey::delegate(state, request).await,
@@ -329,35 +353,33 @@ async fn answer(
         Endpoint::Stop => status::safe_to_stop(state).await,
         Endpoint::PrepareStop => status::prepare_stop(state, request).await,
         Endpoint::Repair => repair::status(state).await,
-        Endpoint::StartRepair => repair::start(state, request).await,
+        Endpoint::StartRepair => repair::start(state, origin, request).await,
         Endpoint::Metadata => metadata::deltas(state, request.uri(), &request.body().memory).await,
-        Endpoint::Buckets => metadata::change(state, request).await,
-        Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
-        Endpoint::Recover => metadata::recover(state, request).await,
-        Endpoint::Compact => status::compact(state).await,
-        Endpoint::TrustClocks => repair::trust_clocks(state),
+        Endpoint::Buckets => metadata::change(state, origin, request).await,
+        Endpoint::Members => metadata::change_member(state, origin, request).await,
+        Endpoint::Recover => metadata::recover(state, origin, request).await,
+        Endpoint::Compact => audited("node compact").end(status::compact(state).await),
+        Endpoint::TrustClocks => audited("cluster trust-clocks").end(repair::trust_clocks(state)),
         Endpoint::Top => top::answer(state, request.uri()).await,
         Endpoint::Heartbeat => heartbeat(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
-        Endpoint::Metrics => {
-            let under_way = state.pipeline.under_way();
-            let usage = state.pipeline.engine().usage();
-            let slots = state.pipeline.disk().space().unwrap_or_default();
-            background::sample_metrics(state);
-            state.metrics.about.update(state.links.tls.expiry());
-            let text = state.metrics.text(under_way, usage, slots);
-            Ok(respond::of(
-                StatusCode::OK,
-                metrics::CONTENT_TYPE,
-                text.into(),
-            ))
-        }
+        Endpoint::Metrics => Ok(metrics(state)),
         Endpoint::Health => Ok(plain(StatusCode::OK, "ok\n")),
         Endpoint::Ready => {
             let (status, text) = readiness(state);
             Ok(plain(status, text))
         }
     }
+}
+
+fn metrics(state: &Arc<State>) -> Response {
+    let under_way = state.pipeline.under_way();
+    let usage = state.pipeline.engine().usage();
+    let slots = state.pipeline.disk().space().unwrap_or_default();
+    background::sample_metrics(state);
+    state.metrics.about.update(state.links.tls.expiry());
+    let text = state.metrics.text(under_way, usage, slots);
+    respond::of(StatusCode::OK, metrics::CONTENT_TYPE, text.into())
 }
 
 pub(crate) fn readiness(state: &State) -> (StatusCode, &'static str) {
@@ -489,7 +511,9 @@ async fn heartbeat(state: &Arc<State>, request: Request<Arriving>) -> Result<Res
         return Err(refusal(status, kind, "this node's disk is not responding"));
     }
     if state.view().member(theirs.node).is_some() {
-        state.peers.record_heartbeat(theirs.node);
+        if state.peers.record_heartbeat(theirs.node) {
+            crate::peers::greet(state, theirs.node);
+        }
         state.peers.own_address.set_reached();
     }
     let ours = state.heartbeat(clock::now_ms(), theirs.node);

@@ -13,6 +13,7 @@
 //! - `resync`: recovers lost votes and records after a torn write-ahead log
 //! - [`follow`]: fetches newer epochs from peers; `gossip`: sends them to peers
 //! - `reconcile`: proposes rebalance steps; `auto_remove`: decommissions dead nodes
+//! - `space`: the controller's warnings about the disks of the cluster
 //! - [`membership`]: joins this node to the cluster; [`features`]: raises the feature level
 
 mod auto_remove;
@@ -27,6 +28,7 @@ pub(crate) mod reconcile;
 pub(crate) mod recover;
 mod resync;
 pub(crate) mod served;
+mod space;
 
 use crate::clock;
 use crate::metadata::served::{Current, ServedView};
@@ -89,6 +91,7 @@ pub(crate) struct Metadata {
     look_ups: LookUps,
     pub(crate) levels: Levels,
     pub(crate) holds: auto_remove::Holds,
+    pub(crate) shortages: space::Shortages,
     /// Whether the startup heartbeats are done, and no peer reported this node's store as lost.
     introduced: watch::Sender<bool>,
     /// Whether peers have been asked for newer epochs since startup.
@@ -116,6 +119,7 @@ impl Metadata {
             look_ups: LookUps::default(),
             levels: Levels::new(level),
             holds: auto_remove::Holds::default(),
+            shortages: space::Shortages::default(),
             introduced: watch::Sender::new(false),
             begun: watch::Sender::new(false),
             ended: OnceLock::new(),
@@ -215,6 +219,7 @@ pub(crate) async fn run(state: Arc<State>) {
         auto_remove::run(&state),
         features::run(&state),
         reconcile::run(&state),
+        space::run(&state),
         membership::run(&state)
     );
 }
@@ -275,6 +280,7 @@ async fn copies(state: &Arc<State>) -> Result<MetadataAnswer, Failed> {
             partitions: view.table.partitions,
             hands_over: !handed.unwrap_or(false),
             fills_up: state.pipeline.disk().state() != DiskState::Ok,
+            disk: state.disk_space(),
             recovers: marks.loss().is_some(),
             cleanup: *state.workers().cleanup.lock(),
         })

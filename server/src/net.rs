@@ -4,11 +4,16 @@
     reason = "this is the module that clippy.toml sends callers to"
 )]
 
+use annulet_net::Resolver;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
+
+/// The addresses of the peers.
+pub(crate) static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::default);
 
 /// The listen backlog.
 const BACKLOG: i32 = 1024;
@@ -63,8 +68,16 @@ pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_probed(address, PROBED_AFTER, PROBES).await
 }
 
+/// Describes a timeout, and the lookup of `host:port` if that may be its cause.
+pub(crate) fn timed_out(what: &str, address: &str) -> String {
+    match RESOLVER.trouble(address) {
+        Some(why) => format!("{what}; {why}"),
+        None => what.to_owned(),
+    }
+}
+
 async fn connect_probed(address: &str, after: Duration, probes: u32) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = RESOLVER.connect(address).await?;
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     let keepalive = TcpKeepalive::new()

@@ -25,6 +25,7 @@ mod time;
 use crate::clock;
 use crate::config::Limits;
 use crate::metadata::{features, follow};
+use crate::net;
 use crate::pipeline::Failed;
 use crate::random;
 use crate::state::State;
@@ -146,11 +147,17 @@ impl Peers {
     }
 
     /// Records a heartbeat from any member, because it may become a voter before its next one.
-    pub(crate) fn record_heartbeat(&self, member: NodeId) {
+    /// Returns whether a lost peer seems to have returned.
+    pub(crate) fn record_heartbeat(&self, member: NodeId) -> bool {
         let mut heard_at = self.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
         heard_at.retain(|_, at| clock::since(*at) < self.every * ROUNDS_ALIVE);
         heard_at.insert(member, clock::now());
-        self.heartbeats().handle_contact(member);
+        self.heartbeats().handle_heartbeat(member)
+    }
+
+    /// The peers that do not answer this node's heartbeats.
+    pub(crate) fn lost(&self) -> Vec<NodeId> {
+        self.heartbeats().lost().collect()
     }
 
     /// Whether heartbeats with a voter work in both directions, with a grace period after startup.
@@ -255,11 +262,30 @@ pub(crate) async fn run(state: Arc<State>) {
     tokio::join!(send_heartbeats(&state), time::run(&state));
 }
 
+/// Sends a heartbeat to a lost peer now, so that it does not count as lost until the next round.
+pub(crate) fn greet(state: &Arc<State>, node: NodeId) {
+    let state = Arc::clone(state);
+    let peer = Peer::of(&state.view(), node, Reuse::Lasting);
+    tokio::spawn(async move { round(&state, Vec::from_iter(peer)).await });
+}
+
+/// Looks up the members before they are needed, beginning with these peers and the voters.
+fn warm(state: &State, peers: &[Peer]) -> impl Future<Output = ()> + use<> {
+    let view = state.view();
+    let voters = view.tip.keepers.iter().filter_map(|id| view.member(*id));
+    let members = voters.chain(view.members.iter()).map(|one| &one.address);
+    let addresses = peers.iter().map(|peer| &peer.address).chain(members);
+    let addresses: Vec<_> = addresses.take(annulet_net::WARMED_MAX).cloned().collect();
+    net::RESOLVER.warm(addresses)
+}
+
 async fn send_heartbeats(state: &Arc<State>) {
     loop {
         // First, so that this round carries the new age.
         incarnation::keep_up(state).await;
-        round(state, next_peers(state)).await;
+        let peers = next_peers(state);
+        tokio::spawn(warm(state, &peers));
+        round(state, peers).await;
         moved::seek(state).await;
         count_heard(state);
         tokio::time::sleep(state.peers.every).await;
@@ -273,16 +299,24 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
         heartbeats.spawn(async move {
             let exchanged = match timeout(HEARTBEAT_TIMEOUT, send_heartbeat(&state, &peer)).await {
                 Ok(exchanged) => exchanged,
-                Err(_) => Err("timed out".into()),
+                Err(_) => Err(net::timed_out("timed out", &peer.address)),
             };
             match exchanged {
                 Ok(heard) => {
                     state.workers().handle_sign_of_life(peer.node);
-                    state.peers.heartbeats().handle_contact(peer.node);
+                    if state.peers.heartbeats().handle_answer(peer.node) {
+                        let Peer { node, address, .. } = &peer;
+                        tracing::info!(%node, address, "a peer is reachable again");
+                    }
                     state.peers.lock().insert(peer.node, heard);
                 }
                 Err(why) => {
                     tracing::debug!(peer = %peer.address, %why, "heartbeat to a peer failed");
+                    let is_regular = peer.reuse == Reuse::Lasting;
+                    if is_regular && state.peers.heartbeats().handle_failure(peer.node) {
+                        let Peer { node, address, .. } = &peer;
+                        tracing::warn!(%node, address, why, "a peer is unreachable");
+                    }
                     // Drop any discovered address. The one in the view may be right after all,
                     // because a seed's name can resolve to different nodes over time.
                     state.links.moved.forget(peer.node);
@@ -386,6 +420,10 @@ async fn exchange_heartbeat(state: &Arc<State>, peer: &Peer) -> Result<Exchange,
     let body = state.links.call(cluster, &address, call).await?;
     let (sent, ours) = said.ok_or("no heartbeat was sent")?;
     let theirs = codec::decode_heartbeat(&body).map_err(|error| error.to_string())?;
+    if theirs.node != peer.node {
+        // The name may lead to the right node by now.
+        state.links.close(&address);
+    }
     if theirs.cluster != ours.cluster {
         return Err(format!("the node belongs to cluster {}", theirs.cluster));
     }

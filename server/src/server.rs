@@ -156,6 +156,7 @@ impl Server {
             background: Background::new(&config.limits),
             turns: Default::default(),
             sampler: Default::default(),
+            audit: Arc::default(),
             metrics,
             memory,
             stopping: AtomicBool::new(false),

@@ -4,7 +4,7 @@ use crate::background::Background;
 use crate::budget::Budget;
 use crate::clock;
 use crate::config::Limits;
-use crate::http::{key_queue, top};
+use crate::http::{audit, key_queue, top};
 use crate::metadata::Metadata;
 use crate::metadata::membership::Membership;
 use crate::metadata::served::ServedView;
@@ -13,6 +13,7 @@ use crate::peers::Peers;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::pipeline::Pipeline;
+use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Heartbeat, KnownStore};
 use annulet_protocol::view::{MemberState, View};
@@ -41,6 +42,7 @@ pub(crate) struct State {
     pub(crate) background: Background,
     pub(crate) turns: key_queue::Turns,
     pub(crate) sampler: top::Sampler,
+    pub(crate) audit: Arc<audit::Limiter>,
     pub(crate) metrics: Arc<Metrics>,
     /// The memory budget of requests and replies.
     pub(crate) memory: Arc<Budget>,
@@ -80,6 +82,19 @@ impl State {
             feature_level: self.metadata.levels.own,
             ..served.heartbeat(self.node, time_ms, disk, first)
         }
+    }
+
+    /// The approximate size of this node's data.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let usage = self.pipeline.engine().usage();
+        usage.unflushed + usage.tables + usage.blobs
+    }
+
+    /// This node's disk, unless it cannot be measured.
+    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+        let mut space = self.pipeline.disk().measure()?;
+        space.stored_bytes = self.stored_bytes();
+        Some(space)
     }
 
     /// The state that requests share with the background workers.

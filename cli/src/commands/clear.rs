@@ -110,6 +110,8 @@ async fn delete(prefix: Option<&[u8]>, session: &Session, asks: bool) -> Result<
         let which = which.unwrap_or_default();
         confirm_deletion(name, &format!("all keys{which} in bucket {name}"))?;
     }
+    let client = &session.client;
+    (client.announce_clear(&session.bucket_name, prefix.is_some())).await;
     let options = session.writing(None);
     let deleted = match prefix {
         Some(prefix) => session.bucket.delete_prefix_with(prefix, &options).await,

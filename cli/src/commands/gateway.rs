@@ -119,7 +119,7 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
     };
     let bound = Bound::new(options, sources).await?;
     annulet_server::raise_open_files();
-    let mut options = connect::options(common)?;
+    let mut options = connect::following_profile(common)?;
     // The circuit breaker opens after the client's timeout.
     options.timeout = args.timeout.or(options.timeout);
     let client = options.connect().await?;

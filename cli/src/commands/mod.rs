@@ -18,5 +18,6 @@ pub(crate) mod node;
 mod redundancy;
 pub(crate) mod scan;
 pub(crate) mod serve;
+pub(crate) mod space;
 pub(crate) mod top;
 pub(crate) mod watch;

@@ -7,10 +7,12 @@ mod safe_to_stop;
 use super::cluster::status;
 use super::membership::{find, refused};
 use super::redundancy::RedundancyArgs;
+use super::space;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
 use annulet::Client;
+use annulet::admin::RingChange;
 use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress, View};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
@@ -37,6 +39,8 @@ pub(crate) enum NodeCommand {
         /// New capacity, at least 1
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         capacity: u32,
+        #[command(flatten)]
+        confirmation: RedundancyArgs,
     },
     /// Exempt a node from automatic removal, or end its exemption (requires an admin certificate)
     Maintenance {
@@ -115,9 +119,11 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
         NodeCommand::Replace(args) => replace(&client, &args, common).await,
         NodeCommand::Leave(args) if args.cancel => cancel_leave(&client, &args.node, common).await,
         NodeCommand::Leave(args) => leave(&client, &args, common).await,
-        NodeCommand::Capacity { node, capacity } => {
-            set_capacity(&client, &node, capacity, common).await
-        }
+        NodeCommand::Capacity {
+            node,
+            capacity,
+            confirmation,
+        } => set_capacity(&client, &node, capacity, confirmation, common).await,
         NodeCommand::Maintenance { node, state } => {
             set_maintenance(&client, &node, state == Switch::On, common).await
         }
@@ -194,7 +200,11 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     let view = newest(client).await?;
     let member = find(&view, &args.node)?;
     let id = member.id;
-    let warnings = args.redundancy.check(&[id], &view, common.json)?;
+    let mut space = Vec::new();
+    if !member.state.is_to_go() {
+        space = space::of_change(client, RingChange::Leave(id)).await;
+    }
+    let warnings = args.redundancy.check(&[id], &view, space, common.json)?;
     let report = |member: Option<&Member>, result: &str, text: &str| {
         if !common.json {
             return show(member, id, text, common);
@@ -246,15 +256,24 @@ async fn set_capacity(
     client: &Client,
     node: &str,
     capacity: u32,
+    confirmation: RedundancyArgs,
     common: &Common,
 ) -> Result<Exit, Failure> {
     let id = find(&client.view(), node)?.id;
+    let space = space::of_change(client, RingChange::Capacity(id, capacity)).await;
+    let warnings = confirmation.check(&[], &client.view(), space, common.json)?;
     let changes = MemberChanges {
         capacity: Some(capacity),
         ..MemberChanges::default()
     };
     let member = client.set_member(id, &changes).await.map_err(refused)?;
-    show(member.as_ref(), id, "changed", common)?;
+    if common.json {
+        let mut object = to_json(member.as_ref(), id, "changed");
+        object["warnings"] = json!(warnings);
+        output::json(&object)?;
+    } else {
+        show(member.as_ref(), id, "changed", common)?;
+    }
     Ok(Exit::Done)
 }
 

@@ -13,24 +13,27 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(super) struct RedundancyArgs {
-    /// Do not ask for confirmation if fewer nodes than a bucket's replicas would remain. Without a
-    /// terminal, or with --json, there is no prompt
+pub(crate) struct RedundancyArgs {
+    /// Do not ask for confirmation if the data would not fit on a disk, or fewer nodes than a
+    /// bucket's replicas would remain. Without a terminal, or with --json, there is no prompt
     #[arg(long)]
     yes: bool,
 }
 
 impl RedundancyArgs {
-    /// Prints the warnings and asks on a terminal. With `json`, it only returns them.
+    /// Prints the warnings, with those about `space`, and asks on a terminal. With `json`, it only
+    /// returns them.
     pub(super) fn check(
         self,
         leaving: &[NodeId],
         view: &View,
+        space: Vec<String>,
         json: bool,
     ) -> Result<Vec<String>, Failure> {
-        let warnings = warnings(leaving, view);
+        let warnings = [warnings(leaving, view), space].concat();
         if !json {
-            confirm(&warnings, "leave", self.yes)?;
+            let word = if leaving.is_empty() { "yes" } else { "leave" };
+            confirm(&warnings, word, self.yes)?;
         }
         Ok(warnings)
     }

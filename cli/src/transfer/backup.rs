@@ -165,7 +165,13 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             let manifest = Manifest::read(&store).await?;
             let buckets = manifest.select(&transfer.selection)?;
             let chunks: Vec<_> = buckets.iter().flat_map(|bucket| bucket.parts()).collect();
-            let checking = verify::run(&store, &chunks, transfer.parallel, common.json, |_, _| ());
+            let checking = verify::run(
+                &store,
+                &chunks,
+                transfer.parallel,
+                common.json,
+                |_, _, _| (),
+            );
             until_stopped(checking, None).await?;
             report(
                 &store,

@@ -3,11 +3,13 @@
 mod journal;
 mod quota;
 mod selection;
+mod space;
 mod target;
 mod writer;
 
 use self::journal::{Journal, Tally};
 use self::selection::KeySelection;
+use self::space::Sizes;
 use self::target::Target;
 use self::writer::Writer;
 use super::backup::chunk::{Chunk, Record};
@@ -48,6 +50,10 @@ pub(crate) struct RestoreArgs {
     /// Skip and report keys that exceed the cluster's limits, instead of refusing to restore
     #[arg(long)]
     skip_oversized: bool,
+    /// Start even if the data seems too large for a disk. The restore still stops before a node
+    /// would refuse writes
+    #[arg(long)]
+    ignore_space: bool,
     /// Check the backup and the cluster, and count the keys that would be restored
     #[arg(long)]
     dry_run: bool,
@@ -178,7 +184,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Checks the chunks that remain to be restored. Returns warnings about oversized keys.
+    /// Checks the chunks that remain to be restored, and that they fit. Returns warnings about
+    /// oversized keys.
     async fn verify(
         &self,
         targets: &[Target<'_>],
@@ -192,13 +199,15 @@ impl Restore<'_> {
         let limit = self.client.view().value_bytes_max as usize;
         let mut count = 0;
         let mut oversized = Vec::new();
-        let inspect = |policy: &Policy, records: Vec<Record>| {
+        let mut sizes = Sizes::default();
+        let inspect = |policy: &Policy, chunk: &Chunk, records: Vec<Record>| {
             let now_ms = now_ms();
             let selected = records
                 .into_iter()
                 .filter(|one| self.args.keys.contains(&one.key));
-            let live = selected.filter_map(|record| record.live(now_ms));
-            for record in live.filter(|record| !record.fits(limit)) {
+            let live: Vec<_> = selected.filter_map(|record| record.live(now_ms)).collect();
+            sizes.add(&policy.name, chunk, &live);
+            for record in live.iter().filter(|record| !record.fits(limit)) {
                 count += 1;
                 if oversized.len() < PROBLEMS_SHOWN {
                     let key = record.describe();
@@ -218,6 +227,9 @@ impl Restore<'_> {
                 "restore into a cluster with a larger `value_bytes_max`, or leave these keys out \
                  with --skip-oversized",
             ));
+        }
+        if !self.args.ignore_space {
+            (sizes.check(self.client, targets, self.args.overwrite)).await?;
         }
         let warning = |key| format!("skipped {key}, which exceeds the cluster's limits");
         Ok(oversized.into_iter().map(warning).collect())

@@ -64,6 +64,7 @@ pub(crate) async fn make_within<R>(
     let mut addresses: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
     let turn = shared.jitter(NodeId(view.epoch)) % addresses.len().max(1) as u64;
     addresses.rotate_left(turn as usize);
+    addresses.sort_by_cached_key(|address| !shared.dialer.is_resolved(address));
     let open = |address: String| {
         let dialer = Arc::clone(&shared.dialer);
         async move { dialer.open(&address, Frames::Short, CONNECT_MAX).await }

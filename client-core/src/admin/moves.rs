@@ -15,6 +15,7 @@ use annulet_protocol::erasure::EraseDeleted;
 use annulet_protocol::features::BUCKET_MOVES;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::survey::ClusterSummary;
+use annulet_protocol::view::View;
 use annulet_ring::metadata::moves;
 use annulet_ring::rebalance::bucket_plan::BucketMovePlan;
 
@@ -67,8 +68,36 @@ impl Client {
     ///
     /// # Errors
     /// The same as [`Client::plan_bucket_move`]. Also `InvalidInput` without `clients_upgraded`, or
-    /// if a region has too little disk space.
+    /// if a node has too little disk space.
     pub async fn move_bucket(&self, name: &str, spec: &BucketMoveSpec) -> Result<()> {
+        self.start_move(name, spec, true).await
+    }
+
+    /// Like [`Client::move_bucket`], but also if the bucket seems too large for a disk. The
+    /// estimate ignores compression. If a disk does fill up, the move waits, and writes continue.
+    ///
+    /// ```no_run
+    /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
+    /// let spec = annulet::admin::BucketMoveSpec {
+    ///     replicas: Some(5),
+    ///     clients_upgraded: true,
+    ///     ..Default::default()
+    /// };
+    /// client.move_bucket_ignoring_space("logs", &spec).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::plan_bucket_move`]. Also `InvalidInput` without `clients_upgraded`.
+    pub async fn move_bucket_ignoring_space(
+        &self,
+        name: &str,
+        spec: &BucketMoveSpec,
+    ) -> Result<()> {
+        self.start_move(name, spec, false).await
+    }
+
+    async fn start_move(&self, name: &str, spec: &BucketMoveSpec, must_fit: bool) -> Result<()> {
         let (bucket, command) = self.move_command(name, spec).await?;
         let view = self.view();
         let target = moves::target(&view, &bucket, &command).map_err(rejected)?;
@@ -78,16 +107,10 @@ impl Client {
         }
         let plan = self.plan_command(&bucket, &command).await?;
         // A move that resumes has copied a part already, which the plan would count twice.
-        if let Some(full) = plan.regions.iter().find(|r| !r.fits() && moving.is_none()) {
+        if let Some(why) = shortage(&view, &plan).filter(|_| must_fit && moving.is_none()) {
             let why = format!(
-                "cannot move bucket `{name}`: it adds {} MiB, but the reachable nodes{} have {} \
-                 MiB to spare; add nodes or free disk space",
-                full.added_bytes().div_ceil(1 << 20),
-                match full.region.as_str() {
-                    "" => String::new(),
-                    region => format!(" of region `{region}`"),
-                },
-                full.spare_bytes >> 20
+                "cannot move bucket `{name}`: {why}; add nodes or free disk space, or use `annulet \
+                 bucket move --ignore-space` if the data compresses well"
             );
             return Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied));
         }
@@ -249,7 +272,8 @@ impl Client {
         let view = self.view();
         let target = moves::target(&view, bucket, command).map_err(rejected)?;
         moves::check(&view, bucket, &target).map_err(rejected)?;
-        let (summary, repairs) = tokio::join!(self.summary(), self.repair_status());
+        let (summary, repairs, members) =
+            tokio::join!(self.summary(), self.repair_status(), self.members());
         let summary = summary.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let size = repairs.bucket_size(bucket.number);
         let bytes =
@@ -260,6 +284,29 @@ impl Client {
             &target,
             bytes,
             &summary.zones,
+            &super::disks(&members),
         ))
     }
+}
+
+/// The first disk or region that cannot take its part of a bucket.
+fn shortage(view: &View, plan: &BucketMovePlan) -> Option<String> {
+    if let Some(full) = plan.space.iter().find(|node| !node.fits()) {
+        return Some(format!(
+            "it adds {} MiB to the disk of {}, which has {} MiB to spare",
+            full.added_bytes.div_ceil(1 << 20),
+            view.member(full.node)?.address,
+            full.room_bytes >> 20
+        ));
+    }
+    let full = plan.regions.iter().find(|region| !region.fits())?;
+    Some(format!(
+        "it adds {} MiB, but the reachable nodes{} have {} MiB to spare",
+        full.added_bytes().div_ceil(1 << 20),
+        match full.region.as_str() {
+            "" => String::new(),
+            region => format!(" of region `{region}`"),
+        },
+        full.spare_bytes >> 20
+    ))
 }

@@ -12,6 +12,7 @@ use annulet_protocol::status::StopReply;
 use annulet_protocol::view::{MemberState, View};
 use annulet_ring::placement::loss::{BucketLoss, losses};
 use annulet_ring::rebalance::plan::{RebalancePlan, RebalancePlanError, RingChange};
+use annulet_ring::rebalance::projection::{Disks, Limit, Projector};
 use http::StatusCode;
 pub use progress::{MoveProgress, Progress, ReplicaProgress};
 use std::collections::BTreeMap;
@@ -48,12 +49,17 @@ impl Client {
     /// was closed.
     pub async fn plan(&self, changes: &[RingChange]) -> Result<RebalancePlan> {
         self.newest_view().await?;
-        let stored = stored(&self.members().await);
+        let members = self.members().await;
         let view = self.view();
         let changes = changes.to_vec();
         // Planning takes hundreds of milliseconds with tens of thousands of nodes.
-        let planning =
-            tokio::task::spawn_blocking(move || RebalancePlan::of(&view, &changes, &stored));
+        let planning = tokio::task::spawn_blocking(move || {
+            let mut plan = RebalancePlan::of(&view, &changes, &stored(&members))?;
+            let disks = disks(&members);
+            let projection = Projector::new(&view, &disks).after(&changes)?;
+            plan.space = projection.nodes(Limit::of(&view, &changes, &disks));
+            Ok(plan)
+        });
         match planning.await {
             Ok(Ok(plan)) => Ok(plan),
             Ok(Err(error)) => Err(refused(&error)),
@@ -202,6 +208,13 @@ pub(super) fn accepted<T>(answer: std::result::Result<T, SendFailure>) -> Result
 
 fn refused(error: &RebalancePlanError) -> Error {
     Error::new(ErrorKind::InvalidInput, error.to_string())
+}
+
+/// The disks that these nodes report. Not a stable API.
+#[doc(hidden)]
+pub fn disks(members: &[MemberStatus]) -> Disks {
+    let disk = |member: &MemberStatus| Some((member.id, member.health.as_ref()?.disk?));
+    members.iter().filter_map(disk).collect()
 }
 
 /// The stored bytes that each node reports.

@@ -107,7 +107,7 @@ impl Bucket {
         has_changed && (self.is_paced(attempt.timeout) || !self.left(attempt).is_zero())
     }
 
-    /// Adds the likely cause to the error of a client that has only ever reached a seed.
+    /// Adds the likely cause to the error of a client that cannot reach the nodes.
     pub(super) fn advised(&self, error: Error) -> Error {
         let is_silence = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout);
         match self.client.shared().dialer.advice() {

@@ -5,7 +5,7 @@ use crate::pem::Pem;
 use crate::profile::{PROFILE_VARIABLE, Profile};
 use annulet_coordinator::{Error, Result};
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The sources of settings other than the arguments.
@@ -13,8 +13,8 @@ pub(super) trait Environment {
     /// The value of a variable, unless it is unset or empty.
     fn variable(&self, name: &str) -> Option<OsString>;
 
-    /// The profile in one of the usual directories.
-    fn search(&self) -> Result<Option<Profile>>;
+    /// The profile in one of the usual directories, and its path.
+    fn search(&self) -> Result<Option<(Profile, PathBuf)>>;
 }
 
 /// The environment of this process, with the names and values that override its variables.
@@ -27,7 +27,7 @@ impl Environment for Process<'_> {
         value.filter(|value| !value.is_empty())
     }
 
-    fn search(&self) -> Result<Option<Profile>> {
+    fn search(&self) -> Result<Option<(Profile, PathBuf)>> {
         Profile::search()
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn resolve(
         named = environment.variable(PROFILE_VARIABLE).map(PathBuf::from);
     }
     if let Some(path) = named {
-        return Ok(options.or_profile(Profile::load(&path)?));
+        return Ok(options.or_profile(Profile::load(&path)?, &path));
     }
     if options.seeds.is_none() {
         options.seeds = parsed(environment, SEEDS, url::parse_seeds)?;
@@ -68,7 +68,7 @@ pub(super) fn resolve(
         return Ok(options);
     }
     match environment.search()? {
-        Some(profile) => Ok(options.or_profile(profile)),
+        Some((profile, path)) => Ok(options.or_profile(profile, &path)),
         None if options.seeds.is_none() => Err(Profile::not_found(&format!(
             "set {PROFILE_VARIABLE} to it, set {URL} to an annulet:// URL"
         ))),
@@ -129,10 +129,12 @@ impl ConnectOptions {
         Ok(self.or(variables).or(of_url))
     }
 
-    fn or_profile(self, mut profile: Profile) -> Self {
+    fn or_profile(mut self, mut profile: Profile, path: &Path) -> Self {
         // Other seeds may belong to another cluster than the cached view does.
         if self.seeds.is_some() {
             profile.view_cache = None;
+        } else {
+            self.profile = std::path::absolute(path).ok();
         }
         self.or(profile.into())
     }

@@ -14,9 +14,10 @@ impl Environment for Fake<'_> {
         found.map(|(_, value)| value.into())
     }
 
-    fn search(&self) -> Result<Option<Profile>> {
+    fn search(&self) -> Result<Option<(Profile, PathBuf)>> {
         let text = "seeds=['found:1']\nca='found'\ncert='found'\nkey='found'\nbucket='found'";
-        self.1.then(|| Profile::parse(text)).transpose()
+        let found = || Ok((Profile::parse(text)?, "found.toml".into()));
+        self.1.then(found).transpose()
     }
 }
 

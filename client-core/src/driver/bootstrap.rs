@@ -70,12 +70,6 @@ impl Bootstrap {
     fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// The error for a caller whose deadline has passed.
-    fn timed_out(&self) -> Error {
-        let last = self.failure().as_ref().map(|last| last.error.clone());
-        last.unwrap_or_else(|| unreachable("no node responded before the timeout"))
-    }
 }
 
 /// The view of a client that has not connected yet. It has no nodes and no buckets.
@@ -122,6 +116,11 @@ impl Shared {
         .await;
         let error = match fetched {
             Ok(fetched) => {
+                let warming = self.runtime.spawn(self.dialer.warm(&fetched.view));
+                if self.dialer.has_slow_dns() {
+                    // It fails only if the runtime shuts down.
+                    let _ = warming.await;
+                }
                 self.install_first(fetched);
                 return Ok(());
             }
@@ -152,7 +151,7 @@ impl Shared {
             Ok(())
         };
         let connected = tokio::time::timeout(limit, attempts).await;
-        connected.unwrap_or_else(|_| Err(self.bootstrap.timed_out()))
+        connected.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
     /// Connects a lazy client for a call with this deadline. Concurrent calls share one attempt,
@@ -180,7 +179,7 @@ impl Shared {
             Ok(())
         };
         let connected = tokio::time::timeout_at(self.clock.instant(deadline_ms), attempts).await;
-        connected.unwrap_or_else(|_| Err(self.bootstrap.timed_out()))
+        connected.unwrap_or_else(|_| Err(self.timed_out()))
     }
 
     /// Checks that the client is open, and connects it within its default timeout if it is lazy.
@@ -191,6 +190,15 @@ impl Shared {
         self.check_open()?;
         let timeout_ms = self.config.timeout.as_millis() as u64;
         self.connect_by(self.clock.mono_ms() + timeout_ms).await
+    }
+
+    /// The error for a caller whose deadline has passed.
+    fn timed_out(&self) -> Error {
+        if let Some(why) = self.dialer.advice() {
+            return unreachable(&why);
+        }
+        let last = self.bootstrap.failure().clone().map(|last| last.error);
+        last.unwrap_or_else(|| unreachable("no node responded before the timeout"))
     }
 
     /// Waits until the next attempt may start.

@@ -7,13 +7,13 @@ use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
 use crate::driver::pacer::Pacer;
+use crate::driver::rediscovery::Rediscovery;
 use crate::driver::time::TimeGate;
 use crate::net::channel::NodeChannel;
 use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
 use crate::net::pool::Pool;
 use crate::net::target::{Out, Sent, Sleeper, Target};
-use crate::net::view_cache::ViewCache;
 use crate::net::views::FetchedView;
 use crate::statistics::Counters;
 use crate::system::Clock;
@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     pub(crate) dialer: Arc<Dialer>,
     pub(super) bootstrap: Bootstrap,
     pub(crate) default_bucket: String,
-    view_cache: Option<ViewCache>,
+    rediscovery: Rediscovery,
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) is_bulk: AtomicBool,
@@ -135,7 +135,7 @@ pub(crate) struct Parts {
     pub(crate) default_bucket: String,
     pub(crate) core: Core,
     pub(crate) seeds: Vec<String>,
-    pub(crate) view_cache: Option<ViewCache>,
+    pub(crate) rediscovery: Rediscovery,
     pub(crate) incarnation: Incarnation,
 }
 
@@ -156,7 +156,7 @@ impl Shared {
             dialer: parts.dialer,
             bootstrap: parts.bootstrap,
             default_bucket: parts.default_bucket,
-            view_cache: parts.view_cache,
+            rediscovery: parts.rediscovery,
             runtime: Handle::current(),
             counters: Counters::default(),
             is_bulk: AtomicBool::new(false),
@@ -215,7 +215,7 @@ impl Shared {
             let _ = self.cluster.set(view.cluster);
         }
         self.watches.wake();
-        if let Some(cache) = self.view_cache.clone() {
+        if let Some(cache) = self.rediscovery.cache().cloned() {
             let held = Arc::downgrade(self);
             let newest = move || held.upgrade().map(|shared| shared.view());
             self.runtime

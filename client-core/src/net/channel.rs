@@ -160,6 +160,7 @@ impl NodeChannel {
         let notices = Notices::decode(&body?)
             .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
         if notices.node != self.node {
+            self.link.close_misdirected();
             let why = format!("node {} responded instead", notices.node);
             return Err(SendFailure::Unanswered(why));
         }
@@ -465,6 +466,7 @@ impl NodeChannel {
         let reply = codec::sharing(&body, codec::decode_reply)
             .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
         if reply.cluster != host.cluster() || reply.node != self.node {
+            self.link.close_misdirected();
             let why = format!(
                 "node {} responded at the address of node {}",
                 reply.node, self.node

@@ -3,21 +3,17 @@
 //! A request's headers and body go out in one write and cause one wake-up on the node, which halves
 //! the cost of a small request. That is why this uses `h2` directly: `hyper`'s client sends the
 //! body only after the headers.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "this is the client's socket module"
-)]
 
 use super::silence::{Activity, RequestGuard, silence};
 use super::socket::Socket;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Reason};
+use annulet_net::Resolver;
 use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::response::Parts;
@@ -29,7 +25,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -44,8 +39,6 @@ const HEAD_BYTES_MAX: u32 = 16 << 10;
 const CANCELLED_MAX: usize = 1_024;
 /// How long a node may be silent after a request, and then again after a ping.
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(5);
-/// The delay before the next address of a host name is tried in parallel.
-const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// How long to wait for a closed connection's task to report the reason.
 const ENDING_MAX: Duration = Duration::from_millis(100);
 /// The size limit of a reply, which may hold all siblings of a key.
@@ -81,6 +74,7 @@ pub(super) struct Route<'a> {
     pub(super) address: &'a str,
     /// The `host:port` to connect to.
     pub(super) dial: &'a str,
+    pub(super) resolver: &'a Resolver,
 }
 
 impl Route<'_> {
@@ -93,7 +87,7 @@ impl Route<'_> {
     ) -> Result<(TlsStream<Socket>, bool), SendFailure> {
         let name = server_name(self.address).map_err(SendFailure::NotSent)?;
         let failed = |error: io::Error| self.failure("connecting to", &error);
-        let tcp = connect(self.dial).await.map_err(failed)?;
+        let tcp = self.resolver.connect(self.dial).await.map_err(failed)?;
         tcp.set_nodelay(true).map_err(failed)?;
         let connector = TlsConnector::from(tls);
         let stream = connector
@@ -104,25 +98,6 @@ impl Route<'_> {
             .map_err(|e| self.failure("TLS handshake with", &e))?;
         let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
         Ok((stream, resumed))
-    }
-
-    /// Whether the host refuses connections, at each of its addresses that this machine can use.
-    /// A failure to connect reports only one address, and the node may listen at another.
-    pub(super) async fn is_refused(self) -> bool {
-        use io::ErrorKind::{AddrNotAvailable, ConnectionRefused, NetworkUnreachable};
-        let Ok(found) = lookup_host(self.dial).await else {
-            return false;
-        };
-        let mut attempts: FuturesUnordered<_> = found.map(TcpStream::connect).collect();
-        let mut is_refused = false;
-        while let Some(attempt) = attempts.next().await {
-            match attempt.map_err(|error| error.kind()) {
-                Err(ConnectionRefused) => is_refused = true,
-                Err(AddrNotAvailable | NetworkUnreachable) => {}
-                Ok(_) | Err(_) => return false,
-            }
-        }
-        is_refused
     }
 
     /// Describes a failed step of connecting.
@@ -404,38 +379,6 @@ fn is_unprocessed(error: &h2::Error) -> bool {
     error.is_remote() && (is_refused || error.is_go_away())
 }
 
-/// Connects to whichever address of `host:port` responds. The first may be a black hole: some
-/// networks offer IPv6 but drop its traffic, and one of several machines may be down.
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    let found: Vec<_> = lookup_host(address).await?.collect();
-    first_of(found.into_iter().map(TcpStream::connect)).await
-}
-
-/// Returns the first successful attempt. The next attempt starts when one fails, or after
-/// [`NEXT_ADDRESS_AFTER`].
-async fn first_of<T, F>(mut attempts: impl Iterator<Item = F>) -> io::Result<T>
-where
-    F: Future<Output = io::Result<T>>,
-{
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    let mut begun = FuturesUnordered::new();
-    loop {
-        let next = attempts.next();
-        let waits = next.is_some();
-        begun.extend(next);
-        if begun.is_empty() {
-            return Err(last);
-        }
-        tokio::select! {
-            Some(done) = begun.next() => match done {
-                Ok(done) => return Ok(done),
-                Err(error) => last = error,
-            },
-            () = tokio::time::sleep(NEXT_ADDRESS_AFTER), if waits => {}
-        }
-    }
-}
-
 /// The response's `Content-Length`, or 0 if it has none.
 fn announced(head: &Parts) -> usize {
     let length = head.headers.get(http::header::CONTENT_LENGTH);
@@ -603,27 +546,6 @@ pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>, String> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::future::pending;
-
-    #[tokio::test]
-    async fn unresponsive_address_does_not_block_the_next() {
-        let attempt = |number: usize| async move {
-            match number {
-                0 => pending().await,
-                1 => Err(io::Error::other("refused")),
-                _ => Ok(number),
-            }
-        };
-        let limit = 20 * NEXT_ADDRESS_AFTER;
-        let connected = tokio::time::timeout(limit, first_of((0..3).map(attempt))).await;
-        let connected = connected.expect("the first address blocked the others");
-        assert_eq!(connected.expect("the last address accepts"), 2);
-        let refused = first_of((1..2).map(attempt)).await;
-        assert_eq!(
-            refused.expect_err("no address accepts").to_string(),
-            "refused"
-        );
-    }
 
     /// The number of frames in which a response of 64 KiB arrives.
     async fn frames_of_an_answer(frames: Frames) -> usize {

@@ -5,6 +5,7 @@ use super::connection::{Connection, Frames, Route};
 use super::tls::Credentials;
 use super::transport::{Opened, Transport};
 use annulet_coordinator::{Result, SendFailure};
+use annulet_net::{Resolver, WARMED_MAX};
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
@@ -17,6 +18,8 @@ use std::time::Duration;
 pub(crate) struct Dialer {
     /// From an advertised address to the address to dial.
     address_map: HashMap<String, String>,
+    /// Not shared between clients, because a forked process would wait for lookups that it lacks.
+    resolver: Resolver,
     tls: ArcSwap<ClientConfig>,
     /// How often `tls` was replaced.
     renewals: AtomicU64,
@@ -50,6 +53,7 @@ impl Dialer {
     pub(crate) fn with_tls(tls: Arc<ClientConfig>) -> Self {
         Self {
             address_map: HashMap::new(),
+            resolver: Resolver::default(),
             tls: ArcSwap::new(tls),
             renewals: AtomicU64::new(0),
             credentials: Arc::default(),
@@ -57,7 +61,7 @@ impl Dialer {
         }
     }
 
-    /// Connects to the node that advertises `address`, within `limit`.
+    /// Connects to the node that advertises `address`, within `limit` once its name is resolved.
     pub(crate) async fn open(
         &self,
         address: &str,
@@ -103,7 +107,35 @@ impl Dialer {
 
     /// Whether the host of the node that advertises `address` refuses connections.
     pub(crate) async fn is_refused_by(&self, address: &str) -> bool {
-        self.route(address).is_refused().await
+        self.resolver.is_refused(self.route(address).dial).await
+    }
+
+    /// Waits for the first lookup of the node that advertises `address`, which can take longer
+    /// than any attempt to connect.
+    pub(crate) async fn resolve(&self, address: &str) -> std::result::Result<(), SendFailure> {
+        let route = self.route(address);
+        let resolved = self.resolver.resolve(route.dial).await;
+        resolved.map_err(|error| route.failure("connecting to", &error))
+    }
+
+    /// Whether a connection to that node can start without a lookup.
+    pub(crate) fn is_resolved(&self, address: &str) -> bool {
+        self.resolver.is_resolved(self.route(address).dial)
+    }
+
+    /// Looks up the nodes of a view before they are needed. The voters come first.
+    pub(crate) fn warm(&self, view: &View) -> impl Future<Output = ()> + use<> {
+        let voters = view.tip.keepers.iter().filter_map(|id| view.member(*id));
+        let nodes = voters.chain(view.members.iter()).take(WARMED_MAX);
+        let dial = |address| self.route(address).dial.to_owned();
+        let addresses: Vec<_> = nodes.map(|node| dial(&node.address)).collect();
+        let resolver = self.resolver.clone();
+        async move { resolver.warm(addresses).await }
+    }
+
+    /// Whether a lookup has been slow, so that calls could not wait for one.
+    pub(crate) fn has_slow_dns(&self) -> bool {
+        self.resolver.has_been_slow()
     }
 
     fn route<'a>(&'a self, address: &'a str) -> Route<'a> {
@@ -111,7 +143,11 @@ impl Dialer {
             .address_map
             .get(address)
             .map_or(address, String::as_str);
-        Route { address, dial }
+        Route {
+            address,
+            dial,
+            resolver: &self.resolver,
+        }
     }
 
     /// Limits the time of an attempt to connect, and adds advice to its failure.
@@ -121,11 +157,17 @@ impl Dialer {
         limit: Duration,
         open: impl Future<Output = std::result::Result<T, SendFailure>>,
     ) -> std::result::Result<T, SendFailure> {
-        let opened = tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
+        let timed_out = |_| {
             let limit_ms = limit.as_millis();
-            let why = format!("connecting to {route} timed out after {limit_ms} ms");
+            let lookup = self.resolver.trouble(route.dial);
+            let lookup = lookup.map(|why| format!("; {why}")).unwrap_or_default();
+            let why = format!("connecting to {route} timed out after {limit_ms} ms{lookup}");
             Err(SendFailure::NotSent(why))
-        });
+        };
+        let opened = match self.resolve(route.address).await {
+            Ok(()) => (tokio::time::timeout(limit, open).await).unwrap_or_else(timed_out),
+            Err(failure) => Err(failure),
+        };
         let address = route.address;
         let mut only_seed = self.only_seed();
         let advertises = |only: &&OnlySeed| only.advertised.iter().any(|known| known == address);
@@ -169,9 +211,10 @@ impl Dialer {
         *self.only_seed() = Some(OnlySeed { advertised, advice });
     }
 
-    /// The likely cause of a failed call, if only a seed has ever answered.
+    /// The likely cause of a failed call, if a lookup is slow or only a seed has ever answered.
     pub(crate) fn advice(&self) -> Option<String> {
-        self.only_seed().as_ref().map(|only| only.advice.clone())
+        let only_seed = || self.only_seed().as_ref().map(|only| only.advice.clone());
+        self.resolver.awaited().or_else(only_seed)
     }
 
     /// How often the credentials have changed. A connection from before a change is replaced,

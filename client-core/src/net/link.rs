@@ -20,8 +20,7 @@ pub(crate) struct Link {
     prefers_frames: bool,
     state: tokio::sync::Mutex<State>,
     open: AtomicBool,
-    /// When the connection was opened, or the expected node last responded. If DNS led to another
-    /// node, the connection therefore counts as idle and is eventually closed.
+    /// When the connection was opened, or the expected node last responded.
     used_ms: AtomicU64,
     /// When the first request since the last response was sent; `u64::MAX` if there is none.
     asked_ms: AtomicU64,
@@ -65,6 +64,13 @@ impl Link {
     pub(super) fn reset(&self) {
         self.is_reset.store(true, Ordering::Relaxed);
         self.asked_ms.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Handles a response from another node. The name may lead to the right one by now.
+    pub(super) fn close_misdirected(&self) {
+        if let Ok(mut state) = self.state.try_lock() {
+            state.is_misdirected = true;
+        }
     }
 
     /// When the first request since the last response was sent.
@@ -158,6 +164,10 @@ impl Link {
             state.backoff_until_ms = 0;
             state.lacks_frames = false;
         }
+        let is_due = host.clock().mono_ms() >= self.used_ms() + RECONNECT_MS_MAX;
+        if is_due && std::mem::take(&mut state.is_misdirected) {
+            state.connection = None;
+        }
         if let Some(known) = state.known(host) {
             return known;
         }
@@ -245,6 +255,9 @@ struct State {
     /// Whether the node declined the upgrade. It is kept only if the client closes the connection
     /// as idle, because the node may otherwise have restarted.
     lacks_frames: bool,
+    /// Another node has responded. The connection is replaced, but not more often than one that
+    /// fails.
+    is_misdirected: bool,
     failures: u32,
     backoff_until_ms: u64,
     why: Option<SendFailure>,

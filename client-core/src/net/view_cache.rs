@@ -49,6 +49,11 @@ impl ViewCache {
         is_ours.then_some(view)
     }
 
+    /// The view in the file, whichever seeds led to it.
+    pub(crate) fn load_any(&self) -> Option<View> {
+        codec::decode_view(&std::fs::read(&self.path).ok()?).ok()
+    }
+
     /// Writes the file, and rewrites it every `pause` if the view has changed, until `newest`
     /// returns `None`. It does not write every epoch, because a large cluster's view has megabytes
     /// and can keep changing for hours.

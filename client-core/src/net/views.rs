@@ -60,7 +60,7 @@ pub(crate) struct FetchedView {
 ///
 /// # Errors
 /// `Unauthorized` if a node rejects the client and none returns a view. `Unavailable` if no data
-/// arrives for `limit`, or no complete view within [`LIMITS_MAX`] times that.
+/// arrives for `limit` after the last lookup, or no complete view within [`LIMITS_MAX`] times that.
 pub(crate) async fn fetch(
     servers: Vec<Source>,
     dialer: &Arc<Dialer>,
@@ -78,7 +78,8 @@ pub(crate) async fn fetch(
     let mut left = servers.into_iter().take(ASKED_MAX);
     let mut asked = JoinSet::new();
     let arrives = watch::Sender::new(());
-    let silence = quiet(arrives.subscribe(), limit, limit);
+    let lookups = watch::Sender::new(0);
+    let silence = silence(&arrives, lookups.subscribe(), limit);
     let over = tokio::time::timeout(limit * LIMITS_MAX, silence);
     tokio::pin!(over);
     loop {
@@ -88,7 +89,16 @@ pub(crate) async fn fetch(
             let dialer = Arc::clone(dialer);
             let known = known.clone();
             let arrives = arrives.clone();
-            asked.spawn(ask(server, dialer, limit, known, arrives));
+            let lookups = lookups.clone();
+            asked.spawn(async move {
+                if server.1.is_none() && !dialer.is_resolved(&server.0) {
+                    lookups.send_modify(|running| *running += 1);
+                    let resolved = dialer.resolve(&server.0).await;
+                    lookups.send_modify(|running| *running -= 1);
+                    resolved.map_err(|failure| failed(&server.0, failure))?;
+                }
+                ask(server, dialer, limit, known, arrives).await
+            });
         } else if asked.is_empty() {
             return Err(last);
         }
@@ -121,6 +131,21 @@ pub(crate) async fn fetch(
     }
 }
 
+/// Completes once no data has arrived for `limit`, and no lookup has been running meanwhile.
+async fn silence(
+    arrives: &watch::Sender<()>,
+    mut lookups: watch::Receiver<usize>,
+    limit: Duration,
+) {
+    loop {
+        let is_idle = *lookups.borrow_and_update() == 0;
+        tokio::select! {
+            () = quiet(arrives.subscribe(), limit, limit), if is_idle => return,
+            _ = lookups.changed() => {}
+        }
+    }
+}
+
 /// Completes after a silence of `first`, or of `later` once any data has arrived.
 async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duration) {
     let mut pause = first;
@@ -137,13 +162,7 @@ async fn ask(
     arrives: watch::Sender<()>,
 ) -> Result<FetchedView> {
     let (address, open) = source;
-    let fail = |failure: SendFailure| match failure {
-        SendFailure::NotSent(why) => Error::new(ErrorKind::Unavailable, why),
-        SendFailure::Unanswered(why) => {
-            Error::new(ErrorKind::Unavailable, format!("{address}: {why}"))
-        }
-        SendFailure::Rejected(error, _) => error,
-    };
+    let fail = |failure| failed(&address, failure);
     let mut connection = match open {
         Some(connection) => connection,
         None => dialer
@@ -191,6 +210,16 @@ async fn ask(
         )
     })?;
     Ok(fetched(view, time))
+}
+
+fn failed(address: &str, failure: SendFailure) -> Error {
+    match failure {
+        SendFailure::NotSent(why) => Error::new(ErrorKind::Unavailable, why),
+        SendFailure::Unanswered(why) => {
+            Error::new(ErrorKind::Unavailable, format!("{address}: {why}"))
+        }
+        SendFailure::Rejected(error, _) => error,
+    }
 }
 
 /// Updates a view by applying the epochs after it. `None` if this node cannot supply them, or there

@@ -73,6 +73,8 @@ pub struct Replicas {
     error: Option<Error>,
     /// A refusal at a quota, which explains a failure better than any later error.
     quota: Option<Box<Error>>,
+    /// A refusal at a full disk, which a later error must not hide.
+    full: Option<Box<Error>>,
     /// The highest epoch for which a view was requested.
     wanted_epoch: u64,
     /// Overrides the default if distant replicas need longer.
@@ -229,6 +231,13 @@ impl Replicas {
             // The missing quorum is only a symptom of the missing permission, or of the quota.
             (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => error.without_outcome(),
             (Some(quota), _) => *quota,
+            (None, other) if let Some(full) = self.full.take() => {
+                let other = other.filter(|error| error.reason() != full.reason());
+                let other = other.map(|error| format!("; {}", error.message()));
+                let other = other.unwrap_or_default();
+                let why = format!("{what}: {}{other}{}", full.message(), self.recovery());
+                full.with_message(why)
+            }
             (None, Some(error)) => {
                 let why = format!("{what}: {}{}", error.message(), self.recovery());
                 error.without_outcome().with_message(why)
@@ -244,10 +253,10 @@ impl Replicas {
     }
 
     /// The error at the deadline. It is the replicas' error if none is still in flight or one has
-    /// refused at its quota, and otherwise a timeout.
+    /// refused at its quota or for a full disk, and otherwise a timeout.
     pub fn timeout(&mut self, what: &str) -> Error {
         let has_reason = self.error.is_some() || self.recovering().next().is_some();
-        if self.is_over_quota() || has_reason && !self.any_in_flight() {
+        if self.is_over_quota() || self.full.is_some() || has_reason && !self.any_in_flight() {
             return self.failure(what);
         }
         let why = format!("{what} before the deadline{}", self.recovery());
@@ -346,7 +355,11 @@ impl Replicas {
             let error = Error::new(ErrorKind::Overloaded, refusal.message.clone());
             self.quota = Some(Box::new(error.with_reason(Reason::Quota)));
         } else if !refusal.recovering {
-            self.error = Some(refusal_error(node, refusal));
+            let error = refusal_error(node, refusal);
+            if refusal.kind == RefusalKind::Full {
+                self.full = Some(Box::new(error.clone()));
+            }
+            self.error = Some(error);
         }
     }
 

@@ -27,7 +27,7 @@
 //! - [`watch`]: change notices for watches and near caches
 //! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
 //! - [`survey`]: questions that reach many nodes through a tree of requests
-//! - [`rebalance`]: streaming of token ranges
+//! - [`rebalance`]: streaming of token ranges; [`disk`]: the disk space that it may use
 //! - [`hints`], [`status`], [`workers`]: a node's reports on its hints, status and workers
 //! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
@@ -42,6 +42,7 @@ pub mod bucket_move;
 pub mod bucket_settings;
 pub mod codec;
 pub mod delegate;
+pub mod disk;
 pub mod erasure;
 pub mod features;
 pub mod frame;

@@ -16,6 +16,7 @@ use crate::bucket::Bucket;
 use crate::bucket_move::{BucketLayout, CancelMove, MoveBucket};
 use crate::bucket_settings::ConfigureBucket;
 use crate::codec::{self, DecodeError};
+use crate::disk::DiskSpace;
 use crate::erasure::{Cleanup, EraseDeleted, Erased};
 use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
@@ -413,6 +414,9 @@ pub struct CopiesOver {
     /// The node's disk is filling up, so it should not be assigned more data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_up: bool,
+    /// The node's disk space. Nodes before 0.6.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskSpace>,
     /// The node is recovering from a crash, so moves cannot read it. Nodes before 0.6.0 omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovers: bool,

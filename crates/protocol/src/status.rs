@@ -2,6 +2,7 @@
 
 use crate::bounded;
 use crate::codec::{self, DecodeError};
+use crate::disk::DiskSpace;
 use crate::ids::NodeId;
 use crate::limits::{JOINT_MAX, REGIONS_MAX};
 use crate::message::is_false;
@@ -123,6 +124,15 @@ pub struct NodeHealth {
     /// in the last tenth of its lifetime and within 30 days of that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_at_ms: Option<u64>,
+    /// The node's disk space. Nodes before 0.6.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskSpace>,
+    /// Up to 64 of the peers that do not answer the node's heartbeats, sorted by id.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<NAMED_MAX, _, _>"
+    )]
+    pub lost_peers: Vec<NodeId>,
 }
 
 /// The writes that wait to be forwarded to a region.

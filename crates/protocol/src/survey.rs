@@ -237,7 +237,7 @@ pub struct NodeGroup<K> {
 }
 
 named! {
-    /// A problem that a node reports about itself.
+    /// A problem of a node. Most are reported by the node itself.
     #[non_exhaustive]
     pub enum Problem {
         /// Its disk is full.
@@ -270,6 +270,12 @@ named! {
         ForwardingLag = "forwarding_lag",
         /// Its certificate or a CA expires soon.
         CertificateExpiry = "certificate_expiry",
+        /// The controller has stopped moves to it, because its disk cannot take another partition.
+        NoRoom = "no_room",
+        /// The controller has found that its data could not be rebuilt on the other nodes' disks.
+        CannotRebuild = "cannot_rebuild",
+        /// A node that this survey has reached does not answer its heartbeats.
+        PeerUnreachable = "peer_unreachable",
     }
     else Other
 }

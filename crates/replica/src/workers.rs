@@ -98,8 +98,10 @@ pub struct Node<'a, S> {
     pub settings: &'a Settings,
     /// How full its disk is.
     pub disk: DiskState,
-    /// Whether its disk has space for streamed records.
+    /// Whether its disk has space to catch up on ranges that it already holds.
     pub takes_copies: bool,
+    /// Whether its disk has space for new ranges too.
+    pub takes_moves: bool,
     /// Whether it has served a client recently.
     pub has_clients: bool,
     /// Random bits, for jitter.

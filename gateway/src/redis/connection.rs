@@ -70,7 +70,7 @@ impl<'a, S: Stream> Driver<'a, S> {
             is_blocked: false,
             lacks_memory: false,
             has_input_ended: false,
-            departure: Departure::default(),
+            departure: Departure::of(connection.peer),
             is_broken: false,
             credentials: redis.credentials.clone(),
             connection,

@@ -203,9 +203,10 @@ impl Store {
         db: u32,
         commands: Vec<Command>,
         watch: Option<Watch>,
+        departure: &Departure,
     ) -> Answer {
         let done = async {
-            let target = self.target(db, Departure::default()).await?;
+            let target = self.target(db, departure.never()).await?;
             match watch {
                 None => target.run_commands(commands).await,
                 Some(watch) => target.run_watched(commands, watch).await,

@@ -111,12 +111,14 @@ fn turn<W: Worker>(
 ) -> Vec<(W::Job, Action)> {
     with_local(state, |local| {
         let disk = state.pipeline.disk();
+        let space = disk.measure();
         let node = Node {
             local,
             shared: state.workers(),
             settings: &state.background.settings,
             disk: disk.state(),
-            takes_copies: disk.takes_copies(),
+            takes_copies: space.is_none_or(|space| space.can_catch_up()),
+            takes_moves: space.is_none_or(|space| space.headroom_bytes() > 0),
             has_clients: state.pipeline.has_clients(),
             random: random::spread(),
         };

@@ -5,7 +5,7 @@ use super::body::{Arriving, Source};
 use super::slots::{Closing, Requests, Slot, Slots, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
-use super::{frames, handle, handshake};
+use super::{Origin, audit, frames, handle, handshake};
 use crate::budget::Budget;
 use crate::state::State;
 use crate::tls::role::Caller;
@@ -18,6 +18,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -66,8 +67,8 @@ pub(crate) async fn serve(
             accepted = listener.accept() => accepted,
         };
         while connections.try_join_next().is_some() {}
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -82,7 +83,7 @@ pub(crate) async fn serve(
         let state = state.clone();
         let tls = tls.clone();
         let stop = stop.clone();
-        let served = connection(stream, state, tls, stop, slot);
+        let served = connection(stream, from, state, tls, stop, slot);
         connections.spawn(super::IN_REQUEST.scope((), served));
     }
     drop(listener);
@@ -110,6 +111,7 @@ type Phase<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 async fn connection(
     stream: TcpStream,
+    from: SocketAddr,
     state: Arc<State>,
     tls: Arc<Tls>,
     stop: watch::Receiver<bool>,
@@ -117,7 +119,13 @@ async fn connection(
 ) {
     // The handshake has its own timeout, so the idle timeout does not apply.
     let limit = Duration::from_millis(state.limits.handshake_ms);
-    let handshake: Phase<_> = Box::pin(timeout(limit, handshake::perform(stream, tls)));
+    let handshake: Phase<_> = Box::pin(timeout(limit, async move {
+        if handshake::begins(&stream).await {
+            Some(handshake::perform(stream, tls).await)
+        } else {
+            None
+        }
+    }));
     let mut stopping = stop.clone();
     let stopped = async {
         await_stop(&mut stopping).await;
@@ -129,21 +137,29 @@ async fn connection(
         // No request has arrived yet.
         () = stopped => return,
     };
-    match outcome {
-        Ok(Ok(stream)) => serve_requests(stream, state, stop, slot).await,
-        Ok(Err(error)) => {
+    let why = match outcome {
+        Ok(Some(Ok(stream))) => return serve_requests(stream, from, state, stop, slot).await,
+        Ok(None) => return,
+        Ok(Some(Err(error))) if is_abandoned(&error) => {
             state.metrics.handshakes_failed.inc();
-            tracing::debug!(%error, "TLS handshake failed");
+            return tracing::debug!(%error, "a client left during its TLS handshake");
         }
-        Err(_) => {
-            state.metrics.handshakes_failed.inc();
-            tracing::debug!("TLS handshake timed out");
-        }
-    }
+        Ok(Some(Err(error))) => error.to_string(),
+        Err(_) => String::from("timed out"),
+    };
+    state.metrics.handshakes_failed.inc();
+    audit::handshake_failed(&state, from, &why);
+}
+
+/// Whether the client has closed the connection, as it does once another node has answered it.
+fn is_abandoned(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+    [BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof].contains(&error.kind())
 }
 
 fn serve_requests(
     stream: TlsStream<TcpStream>,
+    address: SocketAddr,
     state: Arc<State>,
     stop: watch::Receiver<bool>,
     slot: Slot,
@@ -166,7 +182,7 @@ fn serve_requests(
         unread: Arc::default(),
         memory: state.memory.for_one(),
         state,
-        caller,
+        origin: Origin { caller, address },
     };
     if !h2 {
         return serve_http1(stream, service, stop, slot);
@@ -261,7 +277,7 @@ fn log_close(ended: Result<(), impl std::fmt::Display>) {
 async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
     let Service {
         state,
-        caller,
+        origin,
         unread,
         ..
     } = service;
@@ -271,7 +287,7 @@ async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) ->
         () = await_stop(&mut stop) => return None,
         why = slot.closing(idle) => why,
         () = unread.stalled(stalled) => Closing::Stalled,
-        () = state.links.tls.revocation_of(caller) => Closing::Revoked,
+        () = state.links.tls.revocation_of(&origin.caller) => Closing::Revoked,
     };
     slot.count(why);
     match why {
@@ -298,7 +314,7 @@ pub(super) struct Service {
     pub(super) state: Arc<State>,
     pub(super) requests: Requests,
     pub(super) memory: Arc<Budget>,
-    caller: Arc<Caller>,
+    origin: Origin,
     unread: Arc<Unread>,
 }
 
@@ -310,12 +326,12 @@ impl Service {
         under_way: UnderWay,
     ) -> impl Future<Output = Response<Waiting>> + use<> {
         let state = self.state.clone();
-        let caller = self.caller.clone();
+        let origin = self.origin.clone();
         let memory = self.memory.clone();
         let unread = self.unread.clone();
         let request = request.map(|body| Arriving { body, memory });
         async move {
-            let mut response = handle(state, caller, request).await;
+            let mut response = handle(state, origin, request).await;
             let rest = response.extensions_mut().remove().unwrap_or_default();
             response.map(|bytes| Waiting::new(bytes, rest, under_way, unread))
         }

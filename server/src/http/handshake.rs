@@ -13,6 +13,11 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The most reads that drain a refused connection.
 const DRAIN_READS_MAX: usize = 64;
 
+/// Waits for the first byte. Returns whether there is one: a TCP health check sends none.
+pub(super) async fn begins(stream: &TcpStream) -> bool {
+    stream.peek(&mut [0]).await.is_ok_and(|read| read > 0)
+}
+
 /// Performs the handshake. The caller sets the timeout.
 ///
 /// # Errors

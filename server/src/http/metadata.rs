@@ -1,8 +1,10 @@
 //! The metadata endpoints: fetching newer epochs, Paxos messages from proposers, bucket and
 //! membership changes, and forced reconfiguration.
 
+use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, held, overloaded, refusal};
+use super::{Origin, is_peer};
 use crate::budget::Budget;
 use crate::metadata::propose::{self, NotMade};
 use crate::metadata::{self, recover};
@@ -12,6 +14,7 @@ use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::message::FailureKind;
+use annulet_protocol::metadata::recovery::RecoverOutcome;
 use annulet_protocol::metadata::{EpochId, MetadataReply};
 use annulet_ring::metadata::Rejection;
 use http::{Request, StatusCode, Uri};
@@ -80,6 +83,7 @@ pub(super) async fn answer(
 /// Creates, changes or deletes a bucket.
 pub(super) async fn change(
     state: &Arc<State>,
+    origin: &Origin,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
@@ -88,17 +92,20 @@ pub(super) async fn change(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    // Spawned, so that the change finishes even if the request is cancelled.
+    let entry = Entry::begin(state, origin, Command::of_bucket(request.command.clone()));
     let changing = Arc::clone(state);
-    let changed = tokio::spawn(async move { propose::change(&changing, &request).await });
-    made(changed.await.unwrap_or(Err(NotMade::Failed)))
+    finish(
+        entry,
+        async move { propose::change(&changing, &request).await },
+    )
+    .await
 }
 
 /// Applies a membership change. A peer may only join.
 pub(super) async fn change_member(
     state: &Arc<State>,
+    origin: &Origin,
     request: Request<Arriving>,
-    is_peer: bool,
 ) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = codec::decode_member_request(&body)?;
@@ -106,20 +113,35 @@ pub(super) async fn change_member(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    if is_peer && !matches!(request.command, MemberCommand::Join(_)) {
+    let entry = Entry::begin(
+        state,
+        origin,
+        Command::of_member(&state.view(), &request.command),
+    );
+    if is_peer(&origin.caller) && !matches!(request.command, MemberCommand::Join(_)) {
         let why = "role peer may only join; other membership changes require role admin";
         let status = StatusCode::FORBIDDEN;
         let kind = FailureKind::Unauthorized;
-        return Err(refusal(status, kind, why));
+        return entry.end(Err(refusal(status, kind, why)));
     }
     let changing = Arc::clone(state);
-    let changed = tokio::spawn(async move { propose::change_member(&changing, &request).await });
-    made(changed.await.unwrap_or(Err(NotMade::Failed)))
+    let change = async move { propose::change_member(&changing, &request).await };
+    finish(entry, change).await
+}
+
+/// Makes a change and logs it, even if its request is cancelled.
+async fn finish<R: Serialize>(
+    entry: Entry,
+    change: impl Future<Output = Result<R, NotMade>> + Send + 'static,
+) -> Result<Response, Refused> {
+    let changed = tokio::spawn(async move { entry.end(made(change.await)) }).await;
+    changed.unwrap_or_else(|_| made(Err::<R, _>(NotMade::Failed)))
 }
 
 /// Runs a forced reconfiguration, or a dry run of it.
 pub(super) async fn recover(
     state: &Arc<State>,
+    origin: &Origin,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
@@ -137,7 +159,18 @@ pub(super) async fn recover(
     }
     // Spawned, so that a cancelled request does not leave members fenced.
     let recovering = Arc::clone(state);
-    let recovered = tokio::spawn(async move { recover::recover(&recovering, request).await });
+    let begin = || Entry::begin(state, origin, Command::named("cluster recover"));
+    let entry = request.proceed.then(begin);
+    let recovered = tokio::spawn(async move {
+        let reply = recover::recover(&recovering, request).await?;
+        if let Some(entry) = entry {
+            entry.end_with(match &reply.outcome {
+                RecoverOutcome::Refused(why) | RecoverOutcome::Interrupted(why) => Err(why.clone()),
+                _ => Ok(()),
+            });
+        }
+        Ok(reply)
+    });
     match recovered.await.unwrap_or(Err(Failed)) {
         Ok(reply) => Ok(message(&reply)),
         Err(Failed) => Err(internal(

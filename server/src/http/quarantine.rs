@@ -1,5 +1,7 @@
 //! The endpoint that reads and discards quarantined hints.
 
+use super::Origin;
+use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded, refusal};
 use crate::background::quarantine;
@@ -14,6 +16,7 @@ use std::sync::Arc;
 
 pub(super) async fn answer(
     state: &Arc<State>,
+    origin: &Origin,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
     let memory = Arc::clone(&request.body().memory);
@@ -31,7 +34,14 @@ pub(super) async fn answer(
             why,
         ));
     }
-    let reply = match quarantine::answer(state, request).await {
+    let command = Command::named("cluster hints --discard").with_node(&state.view(), state.node);
+    let count = request.discard.len();
+    let entry = (count > 0).then(|| Entry::begin(state, origin, command.with(&count)));
+    let answer = quarantine::answer(state, request).await;
+    if let Some(entry) = entry {
+        entry.end_with(answer.as_ref().map(drop).map_err(ToString::to_string));
+    }
+    let reply = match answer {
         Ok(reply) => codec::encode(&reply),
         Err(StoreError::Busy(why)) => return Err(overloaded(&why)),
         Err(error) => return Err(super::status::unread("the hints", &error)),

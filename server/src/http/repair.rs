@@ -1,5 +1,7 @@
 //! The repair endpoints: the status of anti-entropy, starting a full repair, and safe time.
 
+use super::Origin;
+use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded};
 use crate::background::repair;
@@ -21,6 +23,7 @@ pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
 
 pub(super) async fn start(
     state: &Arc<State>,
+    origin: &Origin,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
@@ -29,7 +32,13 @@ pub(super) async fn start(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    Ok(message(&repair::start_full_repair(state, request.bucket)))
+    let view = state.view();
+    let mut command = Command::named("cluster repair").with_node(&view, state.node);
+    if let Some(bucket) = request.bucket.and_then(|number| view.bucket(number)) {
+        command = command.with_bucket(&bucket.name);
+    }
+    let started = repair::start_full_repair(state, request.bucket);
+    Entry::begin(state, origin, command).end(Ok(message(&started)))
 }
 
 /// Moves safe time to the present.

@@ -23,6 +23,10 @@ pub(crate) struct Refused {
 }
 
 impl Refused {
+    pub(super) fn message(&self) -> &str {
+        &self.failure.message
+    }
+
     pub(crate) fn into_response(self) -> Response {
         let body = codec::encode(&self.failure).into();
         let mut response = of(self.status, codec::CONTENT_TYPE, body);

@@ -2,6 +2,7 @@
 //! `annulet_ring::rebalance::auto_remove` makes the decisions.
 
 use super::propose::{self, NotMade};
+use super::space;
 use crate::peers::survey;
 use crate::state::State;
 use crate::{clock, random};
@@ -12,6 +13,7 @@ use annulet_protocol::view::View;
 use annulet_ring::metadata::{Rejection, propose_removals};
 use annulet_ring::rebalance::auto_remove::{AutoRemover, interval_ms};
 use annulet_ring::rebalance::controller::{EVERY_MS, leads};
+use annulet_ring::rebalance::projection::Disks;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -82,9 +84,14 @@ async fn check(
     started: Instant,
 ) -> Result<bool, NotMade> {
     let summary = survey::summary(state).await;
-    let view = state.view();
     let now_ms = clock::since(started).as_millis() as u64;
-    let decision = remover.decide(&view, &state.peers.overlay(&view), &summary, now_ms);
+    let disks = if summary.unreachable.is_empty() {
+        Disks::new()
+    } else {
+        space::disks(state).await
+    };
+    let view = state.view();
+    let decision = remover.decide(&view, &state.peers.overlay(&view), &summary, &disks, now_ms);
     publish(state, decision.held);
     if decision.removed.is_empty() {
         return Ok(false);

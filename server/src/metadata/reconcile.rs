@@ -2,6 +2,7 @@
 //! decisions; this module supplies timers, threads and connections.
 
 use super::propose::{self, NotMade};
+use super::space;
 use crate::clock;
 use crate::peers::survey;
 use crate::random;
@@ -14,7 +15,7 @@ use annulet_ring::peers::survey::{RegionShare, by_region};
 use annulet_ring::rebalance::controller::{
     Controller, EVERY_MS, Effect, Findings, Look, is_surveyed, leads, limits,
 };
-use annulet_ring::rebalance::reconcile::{self, Missing};
+use annulet_ring::rebalance::reconcile;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -39,11 +40,13 @@ pub(super) async fn run(state: &Arc<State>) {
         let view = state.view();
         if !is_controller(state, &view) || controller.is_done_with(&view) {
             state.peers.set_unanswered(Vec::new());
+            space::set_without_room(state, Vec::new());
             continue;
         }
         let began = clock::now();
         let stepped = step(state, &view, &mut controller, started).await;
         state.peers.set_unanswered(controller.unanswered());
+        space::set_without_room(state, controller.without_room());
         match stepped {
             Ok(found) => {
                 let took_ms = clock::since(began).as_millis() as u64;
@@ -152,12 +155,7 @@ async fn plan(
     let absent = propose::absent(state, view);
     let before = Arc::clone(view);
     let follows = move || {
-        let missing = Missing {
-            lost: &found.lost,
-            silent: &found.silent,
-            absent: &absent,
-            filling: &found.filling,
-        };
+        let missing = found.missing(&absent);
         let over = (&found.done[..], &found.handed[..]);
         reconcile::follow(&before, change, over, missing, limits(&before))
     };

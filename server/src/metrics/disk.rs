@@ -1,4 +1,4 @@
-//! The metrics of the keys that gets and writes read from disk.
+//! The metrics of the keys that gets and writes read from disk, and of the cluster's disk space.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -12,6 +12,8 @@ pub(crate) struct DiskMetrics {
     reads: Counter,
     pub(crate) wait_seconds: Counter<f64, AtomicU64>,
     pub(crate) bound: Gauge,
+    pub(crate) without_room: Gauge,
+    pub(crate) rebuild_shortfall: Gauge,
 }
 
 impl DiskMetrics {
@@ -22,6 +24,11 @@ impl DiskMetrics {
         registry.register("disk_read_wait_seconds", help, self.wait_seconds.clone());
         let help = "1 while, on average, more reads wait for the disk than limits.reader_threads";
         registry.register("disk_bound", help, self.bound.clone());
+        let help = "On the controller, the nodes whose disks cannot take another partition";
+        registry.register("nodes_without_room", help, self.without_room.clone());
+        let help = "On the controller, the space that a rebuild of the largest node would lack";
+        let shortfall = self.rebuild_shortfall.clone();
+        registry.register("rebuild_shortfall_bytes", help, shortfall);
     }
 
     pub(crate) fn record(&self, reads: usize, wait: Duration) {

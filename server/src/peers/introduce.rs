@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 /// The pause before a heartbeat is retried, and between two checks of the elapsed time.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The longest wait for the addresses of the peers.
+const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(12);
 /// The longest wait for peers to learn the store's new age.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -24,6 +26,8 @@ pub(crate) async fn run(state: &Arc<State>) {
 }
 
 async fn introduce(state: &Arc<State>) -> Result<(), Failed> {
+    // A heartbeat cannot wait for a slow name server.
+    let _ = timeout(LOOKUPS_TIMEOUT, super::warm(state, &peers_at_start(state))).await;
     let ages = if state.known.is_new() {
         wait(state).await;
         true

@@ -180,10 +180,15 @@ impl Links {
 
     /// The other connections to a peer that has timed out are probably dead too.
     fn time_out(&self, address: &str) -> String {
+        self.close(address);
+        net::timed_out("timed out", address)
+    }
+
+    /// Closes the idle connections to an address.
+    pub(crate) fn close(&self, address: &str) {
         for pool in [&self.brief, &self.lasting] {
             pool.idle().retain(|link| link.address != address);
         }
-        "timed out".into()
     }
 
     /// Sends a request over one connection. `None`: it has stalled.
@@ -220,7 +225,7 @@ impl Links {
             return answer;
         }
         let opened = timeout(CONNECT_TIMEOUT, Link::open(cluster, &self.tls, address)).await;
-        let mut link = opened.map_err(|_| "timed out connecting")??;
+        let mut link = opened.map_err(|_| net::timed_out("timed out connecting", address))??;
         let answer = Self::exchange(&mut link, &mut call).await?;
         let answer = answer.ok_or_else(|| self.time_out(address))?;
         if let Some(pool) = pool {

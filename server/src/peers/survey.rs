@@ -164,7 +164,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     (zone.region, zone.zone) = (member.region.clone(), member.zone.clone());
     (zone.capacity, zone.stored_bytes) = (member.capacity.into(), report.stored_bytes);
     if !member.state.is_to_go() {
-        zone.spare_bytes = state.pipeline.disk().spare_bytes();
+        zone.spare_bytes = health.disk.map_or(0, |disk| disk.spare_bytes);
     }
     summary.zones = vec![zone];
     summary.add_health(state.node, &member.region, &health);
@@ -181,6 +181,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let is_ready = state.metadata.has_begun() && !state.stopping.load(Ordering::Acquire);
     let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
     let delays = state.background.meters.expiry_delays();
+    let has_one_way_link = state.peers.heartbeats().has_one_way_link();
     let checks = [
         (Problem::DiskFull, disk == DiskState::Full),
         (Problem::DiskFilling, disk == DiskState::Filling),
@@ -199,8 +200,10 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
             health.certificate_expires_at_ms.is_some(),
         ),
         (Problem::ExpiryDelayed, !delays.is_empty()),
+        (Problem::PeerUnreachable, has_one_way_link),
     ];
     let found = checks.into_iter().filter(|(_, is_found)| *is_found);
-    summary.problems = NodeGroup::all(found.map(|(problem, _)| (state.node, problem)));
+    let own = found.map(|(problem, _)| (state.node, problem));
+    summary.problems = NodeGroup::all(own.chain(state.metadata.shortages.all()));
     Some(summary)
 }

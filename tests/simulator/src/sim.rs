@@ -30,6 +30,7 @@
 //!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
 //!   buckets, forwarding and cuts between regions; `locks`: applications that take locks
 //! - `bucket_moves`: moves between layouts; `shrinking`: moves to one replica beside torn logs
+//! - `space`: disks of limited size
 //! - `detection`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -140,6 +141,7 @@ mod sessions;
 mod shrinking;
 mod siblings;
 mod size_limit;
+mod space;
 mod strong;
 mod touches;
 mod trace;
@@ -184,6 +186,8 @@ pub struct Options {
     /// The seed adds any of the features above, cancelled decommissions, and a feature level that
     /// rises during the run. It implies `repair`.
     pub mixes_features: bool,
+    /// The disks have limited, unequal sizes. It requires `elastic`.
+    pub sized_disks: bool,
 }
 
 impl Options {
@@ -200,6 +204,7 @@ impl Options {
         bucket_moves: false,
         locks: false,
         mixes_features: false,
+        sized_disks: false,
     };
 }
 

@@ -4,9 +4,10 @@ use super::report::{homes, region_name};
 use super::{find, missing, refused};
 use crate::args::Common;
 use crate::commands::cluster::status::{counted, listed};
-use crate::commands::redundancy;
+use crate::commands::{redundancy, space};
 use crate::failure::{Exit, Failure};
 use crate::{clock, output};
+use annulet::admin::View;
 use annulet::admin::{BucketMovePlan, BucketMoveSpec, BucketMoveStatus, MovePhase, RegionPlan};
 use annulet::{Client, ErrorKind};
 use clap::Args;
@@ -40,6 +41,10 @@ pub(crate) struct MoveArgs {
     /// Only show what would be copied, and the disk space afterwards
     #[arg(long)]
     dry_run: bool,
+    /// Start the move even if the bucket seems too large for a disk. The estimate ignores
+    /// compression. If a disk does fill up, the move waits, and writes continue
+    #[arg(long, conflicts_with = "cancel")]
+    ignore_space: bool,
     /// Cancel the bucket's move: the partitions that have switched move back
     #[arg(long, conflicts_with_all = ["replicas", "regions", "dry_run"])]
     cancel: bool,
@@ -93,16 +98,18 @@ pub(super) async fn run(client: &Client, args: MoveArgs, common: &Common) -> Res
         let is_moving = view.move_of(bucket.number).is_some_and(|m| !m.is_cancelled);
         if !is_moving || args.dry_run {
             let plan = client.plan_bucket_move(name, &spec).await;
-            object["plan"] = show_plan(name, &plan.map_err(refused_move)?, common)?;
+            object["plan"] = show_plan(name, &view, &plan.map_err(refused_move)?, common)?;
             if args.dry_run {
                 return finish(&object, Exit::Done, common);
             }
             check_acknowledged(&args)?;
         }
-        client
-            .move_bucket(name, &spec)
-            .await
-            .map_err(refused_move)?;
+        let started = if args.ignore_space {
+            client.move_bucket_ignoring_space(name, &spec).await
+        } else {
+            client.move_bucket(name, &spec).await
+        };
+        started.map_err(refused_move)?;
     }
     follow(client, Some(name), args.no_wait, object, common).await
 }
@@ -150,7 +157,12 @@ fn refused_move(error: annulet::Error) -> Failure {
 }
 
 /// Prints a plan for people, and returns it as JSON.
-fn show_plan(name: &str, plan: &BucketMovePlan, common: &Common) -> Result<Value, Failure> {
+fn show_plan(
+    name: &str,
+    view: &View,
+    plan: &BucketMovePlan,
+    common: &Common,
+) -> Result<Value, Failure> {
     if !common.json {
         output::line(&format!(
             "bucket {} moves to {}",
@@ -161,7 +173,8 @@ fn show_plan(name: &str, plan: &BucketMovePlan, common: &Common) -> Result<Value
         let mut rows = vec![heading.map(str::to_owned).to_vec()];
         rows.extend(plan.regions.iter().map(region_row));
         output::table(&rows)?;
-        plan_lines(plan)
+        [plan_lines(plan), space::shortages(view, &plan.space)]
+            .concat()
             .iter()
             .try_for_each(|line| output::line(line))?;
     }
@@ -181,6 +194,8 @@ fn show_plan(name: &str, plan: &BucketMovePlan, common: &Common) -> Result<Value
         "copied_bytes": plan.copied_bytes,
         "wan_bytes": plan.wan_bytes,
         "list_length": plan.list_length,
+        "fits": plan.fits(),
+        "space": space::to_json(view, &plan.space),
         "regions": plan.regions.iter().map(region).collect::<Vec<_>>(),
     }))
 }
@@ -315,6 +330,10 @@ pub(crate) fn describe(status: &BucketMoveStatus) -> String {
     if let Some(shortage) = &status.shortage {
         line += &format!("; {}", output::readable(shortage.as_bytes()));
     }
+    if !status.full_disks.is_empty() {
+        let nodes = listed(&status.full_disks);
+        line += &format!("; too little disk space on {nodes}: free some, add nodes, or cancel it");
+    }
     if !status.waits_for.is_empty() {
         line += &format!("; waiting for {}", listed(&status.waits_for));
     }
@@ -346,5 +365,6 @@ pub(crate) fn to_json(status: &BucketMoveStatus) -> Value {
         "unconfirmed": status.unconfirmed,
         "unconfirmed_count": status.unconfirmed_count,
         "shortage": status.shortage,
+        "full_disks": status.full_disks,
     })
 }

@@ -2,8 +2,8 @@
 
 use super::plan::{self, PlanArgs};
 use super::status;
-use crate::commands::membership;
 use crate::commands::redundancy::RedundancyArgs;
+use crate::commands::{membership, space};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
@@ -104,7 +104,8 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
         Action::ListLength(_) | Action::Set(..) | Action::Gone => None,
     });
     let leaving: Vec<_> = leaving.collect();
-    let warnings = args.redundancy.check(&leaving, &view, json)?;
+    let space = space::warnings(&view, &rebalance.space);
+    let warnings = args.redundancy.check(&leaving, &view, space, json)?;
     let failed = make(client, &mut steps, json).await;
     // An unknown id belongs to a node that has left. An unknown address may be an alias of a node
     // that still holds data, so reporting success could lead the operator to stop that node.

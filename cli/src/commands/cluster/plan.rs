@@ -1,11 +1,11 @@
 //! `annulet cluster plan`: a dry run of a rebalance.
 
-use crate::commands::membership;
+use crate::commands::{membership, space};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
 use annulet::admin::{
-    JoiningNode, NodeId, PlanNode, RebalancePlan, RingChange, UnusableCause, View,
+    JoiningNode, NodeId, NodeSpace, PlanNode, RebalancePlan, RingChange, UnusableCause, View,
 };
 use annulet_protocol::limits::REPLICAS_MAX;
 use clap::Args;
@@ -132,6 +132,8 @@ pub(super) async fn run(client: &Client, args: &PlanArgs, json: bool) -> Result<
         output::json(&to_json(&view, &plan))?;
     } else {
         text(&view, &plan, &troubles(client).await)?;
+        let warnings = space::warnings(&view, &plan.space);
+        (warnings.iter()).try_for_each(|line| output::line(&format!("warning: {line}")))?;
     }
     Ok(Exit::Done)
 }
@@ -226,6 +228,8 @@ pub(super) fn to_json(view: &View, plan: &RebalancePlan) -> Value {
         "members": members.collect::<Vec<_>>(),
         "unused": idle.collect::<Vec<_>>(),
         "zones": zones.collect::<Vec<_>>(),
+        "space": space::to_json(view, &plan.space),
+        "fits": plan.space.iter().all(NodeSpace::fits),
         "slowed_strong_buckets": slowed_buckets(view, plan),
     })
 }
@@ -344,8 +348,20 @@ fn transfers(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
 }
 
 fn members(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
-    let heading = ["NODE", "CAPACITY", "ZONE", "SHARE NOW", "SHARE AFTER"];
+    let heading = [
+        "NODE",
+        "CAPACITY",
+        "ZONE",
+        "SHARE NOW",
+        "SHARE AFTER",
+        "DISK USE",
+    ];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    let disk = |holder| {
+        let space = &plan.space;
+        let found = space.binary_search_by_key(&holder, |one| PlanNode::Member(one.node));
+        found.ok().map(|at| &space[at])
+    };
     rows.extend(plan.members.iter().map(|member| {
         let capacity = match (member.capacity_before, member.capacity) {
             (Some(before), Some(then)) if before != then => format!("{before}, then {then}"),
@@ -362,6 +378,7 @@ fn members(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
             zone,
             share(member.share_before, member.capacity_before.is_some()),
             share(member.share, member.capacity.is_some()),
+            disk(member.holder).map_or("-".into(), space::usage),
         ]
     }));
     rows
@@ -449,6 +466,7 @@ mod tests {
     use super::super::guide::expect_shown;
     use super::*;
     use annulet_protocol::ids::ClusterId;
+    use annulet_ring::rebalance::projection::{Limit, Projector};
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]
@@ -523,7 +541,12 @@ mod tests {
         let view = file.view().unwrap();
         // 6.81 MiB each.
         let stored = view.members.iter().map(|member| (member.id, 7_140_803));
-        let plan = RebalancePlan::of(&view, changes, &stored.collect()).unwrap();
+        let mut plan = RebalancePlan::of(&view, changes, &stored.collect()).unwrap();
+        let mut disk = annulet::admin::DiskSpace::new(20 << 20, 12 << 20, 0, 80);
+        disk.stored_bytes = 7_140_803;
+        let disks = view.members.iter().map(|one| (one.id, disk)).collect();
+        let projection = Projector::new(&view, &disks).after(changes).unwrap();
+        plan.space = projection.nodes(Limit::Soft);
         (view, plan)
     }
 

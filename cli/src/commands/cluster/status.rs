@@ -12,6 +12,7 @@ mod repair;
 mod summary;
 mod unavailable;
 
+use crate::commands::space::Outlook;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
@@ -144,11 +145,13 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     let reported = regions::summary_of(&members);
     let bucket_moves = bucket_moves::ask(client, &view).await;
     let dead_keys = dead_keys::of(&view, &repairs);
+    let outlook = Outlook::of(&view, &members);
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
         json["purge_delays"] = repair::delays_json(&view, &repairs);
+        json["space"] = outlook.to_json(&view);
         json["dead_keys"] = json!(dead_keys);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
@@ -162,6 +165,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     notes.extend(regions::lines(&view, &reported));
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
+    notes.extend(problems::broken_links(&view, &members));
+    notes.extend(outlook.lines(&view));
     notes.extend(dead_keys::lines(&dead_keys));
     notes.extend(auto_remove::lines(&view, &holds));
     notes.extend(super::plan::unused_now(&view));

@@ -3,6 +3,7 @@
 use super::status::{self, StatusArgs, counted, listed};
 use crate::args::Common;
 use crate::commands::bucket::moves::describe;
+use crate::commands::space::Outlook;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
 use annulet::admin::{BucketMoveStatus, MemberState, MemberStatus, Progress, View};
@@ -102,8 +103,9 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     let progress = Progress::of(&view, &members);
     let found = membership_obstacle(&view, nodes)
         .or_else(|| some_of(unwell))
+        .or_else(|| status::problems::broken_links(&view, &members).pop())
         .or_else(|| bucket_move(&view))
-        .or_else(|| (!progress.is_still()).then(|| rebalancing(&progress, &members)))
+        .or_else(|| (!progress.is_still()).then(|| rebalancing(&view, &progress, &members)))
         .or_else(|| (view.point() != before.point()).then(|| "the cluster is changing".into()));
     if found.is_some() {
         return Ok(found);
@@ -145,12 +147,13 @@ fn membership_obstacle(view: &View, nodes: usize) -> Option<String> {
 }
 
 /// What is left to move, and the warnings of nodes, such as a filling disk, that can block it.
-fn rebalancing(progress: &Progress, members: &[MemberStatus]) -> String {
+fn rebalancing(view: &View, progress: &Progress, members: &[MemberStatus]) -> String {
     let left = status::still_to_do(progress);
     let warnings = members.iter().filter_map(|member| {
         let warning = member.error.as_ref()?;
         Some(format!("{}: {warning}", member.address))
     });
+    let warnings = warnings.chain(Outlook::of(view, members).obstacles(view));
     some_of(warnings).map_or(left.clone(), |warnings| format!("{left}; {warnings}"))
 }
 

@@ -14,7 +14,7 @@ pub(crate) async fn run(
     chunks: &[(&Policy, &Chunk)],
     parallel: u8,
     json: bool,
-    mut inspect: impl FnMut(&Policy, Vec<Record>),
+    mut inspect: impl FnMut(&Policy, &Chunk, Vec<Record>),
 ) -> Result<(), Failure> {
     let length = chunks.iter().map(|(_, chunk)| chunk.raw_bytes).sum();
     let progress = Progress::start("keys verified", Some(length), json);
@@ -24,7 +24,7 @@ pub(crate) async fn run(
     let mut keys = 0;
     let mut position = 0;
     while let Some((policy, chunk, records)) = reads.next().await {
-        inspect(policy, records?);
+        inspect(policy, chunk, records?);
         keys += chunk.keys;
         position += chunk.raw_bytes;
         progress.done(keys, position);

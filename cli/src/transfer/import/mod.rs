@@ -21,6 +21,7 @@ use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 use crate::signals::StopSignals;
 use crate::transfer::backup::manifest;
+use crate::transfer::space::SpaceGuard;
 use crate::transfer::state::{self, StateFile};
 use crate::transfer::{Format, confirm_intent};
 use crate::{clock, output, units};
@@ -119,6 +120,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     summary.skipped = is_redis.then(BTreeMap::new);
     let unit = if is_redis { "keys" } else { "rows" };
     let mut import = Import {
+        guard: SpaceGuard::new(&session.client, 1),
         session,
         state,
         summary,
@@ -470,6 +472,7 @@ struct Import {
     /// Whether an earlier run may have stored some of the rows.
     is_resumed: bool,
     reach: Reach,
+    guard: SpaceGuard,
     silent: Silent,
     seen: SeenKeys,
     state: Option<StateFile>,
@@ -501,7 +504,8 @@ impl Import {
             let Some(results) = next else {
                 return Ok(());
             };
-            for row in results {
+            self.summary.stopped = results.is_err();
+            for row in results? {
                 self.summary.add(row, &self.progress);
             }
             if let Some(error) = self.summary.quota_error.take() {
@@ -518,7 +522,13 @@ impl Import {
     }
 
     /// Stores a chunk, and returns the result of each row in input order.
-    async fn store(&mut self, chunk: Chunk) -> Vec<RowResult> {
+    async fn store(&mut self, chunk: Chunk) -> Result<Vec<RowResult>, Failure> {
+        let rows = chunk.items.iter().flatten();
+        let bytes: usize = rows.map(|row| row.key.len() + row.value.len()).sum();
+        let keys = chunk.items.len() as u64;
+        let admitted = (self.guard).admit(&self.session.bucket_name, keys, bytes as u64);
+        let advice = "add capacity or free disk space, and run the same command again";
+        admitted.await.map_err(|failure| failure.advise(advice))?;
         self.summary.warnings.append(chunk.warnings);
         let mut rows = Vec::with_capacity(chunk.items.len());
         let mut broken = Vec::new();
@@ -555,7 +565,7 @@ impl Import {
             });
         }
         results.extend(broken.map(|(_, why)| RowResult::broken(why)));
-        results
+        Ok(results)
     }
 
     /// Warns about stored keys that are repeated or have spaces around them.

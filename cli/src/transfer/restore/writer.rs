@@ -11,6 +11,7 @@ use crate::retry::{self, PAUSES};
 use crate::transfer::backup::chunk::{Chunk, Record};
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
 use crate::transfer::is_over_quota;
+use crate::transfer::space::SpaceGuard;
 use annulet::{Bucket, Client, Context, Level, Mode, ReadOptions, Ttl, WriteOptions};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -24,6 +25,7 @@ pub(super) struct Writer<'a> {
     requests: RequestArgs,
     is_dry_run: bool,
     progress: &'a Progress,
+    guard: SpaceGuard,
     /// Set after a read from all replicas has failed, so that later reads do not wait again.
     is_replica_down: Cell<bool>,
 }
@@ -41,6 +43,7 @@ impl<'a> Writer<'a> {
             requests: args.requests,
             is_dry_run: args.dry_run,
             progress,
+            guard: SpaceGuard::new(client, 1),
             is_replica_down: Cell::new(false),
         }
     }
@@ -74,6 +77,13 @@ impl<'a> Writer<'a> {
                         positions.push(position);
                     }
                 }
+            }
+            if !self.is_dry_run {
+                let admitted =
+                    (self.guard).admit(&target.policy.name, batch.len() as u64, bytes as u64);
+                admitted
+                    .await
+                    .map_err(|failure| failure.advise(OUT_OF_SPACE))?;
             }
             if target.keeps_existing {
                 tally += self.write_absent(target, chunk, &positions, &batch).await?;
@@ -204,6 +214,8 @@ pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
     })
 }
 
+const OUT_OF_SPACE: &str = "the restore is incomplete; add capacity or free disk space, and run \
+                            the same command to resume, or delete the restored bucket";
 /// A batch ends at either size.
 const BATCH_KEYS: usize = 256;
 const BATCH_BYTES: usize = 2 << 20;

@@ -2,7 +2,8 @@
 
 use annulet_protocol::erasure::Erasure;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::survey::{ClusterSummary, NAMED_MAX};
+use annulet_protocol::regions::includes;
+use annulet_protocol::survey::{ClusterSummary, NAMED_MAX, Problem};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;
@@ -56,6 +57,9 @@ pub struct BucketMoveStatus {
     /// Set if a region has fewer active nodes than `replicas`: says which, and whether the move
     /// waits for more or the bucket has fewer copies there. The text may change.
     pub shortage: Option<String>,
+    /// The addresses of up to 64 nodes of the target whose disks take no more partitions. The
+    /// partitions that need them wait for space.
+    pub full_disks: Vec<String>,
 }
 
 impl MovePhase {
@@ -128,6 +132,9 @@ impl BucketMoveStatus {
                 _ => MovePhase::Copying,
             };
             status.name_nodes(view, summary, |epoch| epoch == moving.epoch, |_| true);
+            if let Some(summary) = summary.filter(|_| status.phase == MovePhase::Copying) {
+                status.full_disks = full_disks(view, summary, &status.regions);
+            }
         } else if let Some(erasure) = erasure.filter(|erasure| !erasure.is_finished) {
             status.phase = MovePhase::Erasing;
             let drain = view.bucket_move().map(|moving| moving.epoch);
@@ -166,4 +173,15 @@ impl BucketMoveStatus {
         self.waits_for = addresses(groups.flat_map(|group| &group.nodes).collect());
         self.unreachable = addresses(summary.unreachable.iter().collect());
     }
+}
+
+/// The addresses of the nodes in these regions that receive no partitions for lack of space.
+fn full_disks(view: &View, summary: &ClusterSummary, regions: &[String]) -> Vec<String> {
+    let kinds = [Problem::DiskFull, Problem::DiskFilling, Problem::NoRoom];
+    let groups = summary.problems.iter().filter(|g| kinds.contains(&g.kind));
+    let nodes: BTreeSet<_> = groups.flat_map(|group| &group.nodes).collect();
+    let members = nodes.into_iter().filter_map(|node| view.member(*node));
+    let members = members.filter(|member| includes(regions, &member.region));
+    let addresses = members.map(|member| member.address.clone());
+    addresses.take(NAMED_MAX).collect()
 }

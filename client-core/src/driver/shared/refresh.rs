@@ -12,7 +12,7 @@ use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::View;
 use annulet_ring::peers::overlay::SMALL_MAX;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 impl Shared {
@@ -202,7 +202,8 @@ impl Shared {
             .await
     }
 
-    /// Installs the first view that `wanted` accepts, from these nodes and the seeds.
+    /// Installs the first view that `wanted` accepts, from these nodes and the seeds. If none of
+    /// them answers, it [looks for others](crate::driver::rediscovery).
     ///
     /// The nodes in `first` are asked first, then those with an open connection: connecting takes
     /// longer than the response, and all clients ask at the same time.
@@ -234,19 +235,33 @@ impl Shared {
         let mut servers: Vec<views::Source> = servers.collect();
         servers
             .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
-        let cluster = view.cluster;
         let ordinal = view.ordinal();
-        let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
-        let known = views::Known::Current(view);
-        let fetched = views::fetch(
-            servers,
-            &self.dialer,
-            views::NEXT_AFTER,
-            REFRESH_MAX,
-            known,
-            wanted,
-        )
-        .await?;
+        let is_answered = AtomicBool::new(false);
+        let wanted = |from: &str, found: &View| {
+            let is_ours = found.cluster == view.cluster;
+            is_answered.fetch_or(is_ours, Ordering::Relaxed);
+            is_ours && wanted(from, found)
+        };
+        let ask = |servers| {
+            let known = views::Known::Current(Arc::clone(&view));
+            let next_after = views::NEXT_AFTER;
+            views::fetch(
+                servers,
+                &self.dialer,
+                next_after,
+                REFRESH_MAX,
+                known,
+                wanted,
+            )
+        };
+        let mut fetched = ask(servers).await;
+        if fetched.is_err() && !is_answered.load(Ordering::Relaxed) {
+            let others = self.other_addresses(&view).await;
+            if !others.is_empty() {
+                fetched = ask(others).await.or(fetched);
+            }
+        }
+        let fetched = fetched?;
         add(
             &self.counters.views,
             usize::from(fetched.view.ordinal() > ordinal),
@@ -254,11 +269,23 @@ impl Shared {
         let found = Arc::new(fetched.view);
         if self.core().install(Arc::clone(&found)) {
             tracing::info!(epoch = found.epoch, "installed a new view");
+            self.runtime.spawn(self.dialer.warm(&found));
             self.view.store(found);
             self.pool.keep_members(&self.view());
             self.watches.wake();
         }
         Ok(())
+    }
+
+    /// The addresses that the client's files have gained since it read them.
+    async fn other_addresses(&self, view: &Arc<View>) -> Vec<views::Source> {
+        let now_ms = self.clock.mono_ms();
+        let random = self.jitter(NodeId(now_ms));
+        let found = self.rediscovery.addresses(Arc::clone(view), now_ms, random);
+        let found = found.await.into_iter();
+        let found = found.map(|address| self.dialer.advertised(address));
+        let others = found.filter(|address| !self.seeds.contains(address));
+        others.map(|address| (address, None)).collect()
     }
 }
 

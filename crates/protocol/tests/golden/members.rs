@@ -122,6 +122,7 @@ fn rebalance_progress_encoding_is_stable() {
         partitions: 9 * u32::from(hands_over),
         hands_over,
         fills_up,
+        disk: None,
         recovers: false,
         cleanup: Default::default(),
     };

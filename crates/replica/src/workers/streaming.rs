@@ -10,9 +10,12 @@ use crate::repair::inheritance::Inheritance;
 use crate::rules::Task;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::codec::request_bytes_max;
+use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
-use annulet_protocol::rebalance::Copied;
+use annulet_protocol::rebalance::{Copied, CopiedEntry};
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::ReplicaSet;
 
 /// The interval between checks whether a page is due.
 const POLL_MS: u64 = 200;
@@ -222,7 +225,10 @@ impl Streaming {
     ) {
         // Catching up on a range that it already holds may use most of the disk reserve, but not
         // all. A page without missing entries still records the progress.
-        if !page.entries.is_empty() && !node.takes_copies {
+        let is_new = |entry: &CopiedEntry| !is_held(node.view(), &entry.key, node.id());
+        if !page.entries.is_empty() && !node.takes_copies
+            || !node.takes_moves && page.entries.iter().any(is_new)
+        {
             return self.hold(node, request);
         }
         let bytes = page.bytes() as u64;
@@ -261,6 +267,13 @@ fn take_probe<S>(node: &Node<'_, S>, asked: &[NodeId], reached: &[NodeId], plan:
         }
         rebuilds.handle_probe(*peer, has_answered);
     }
+}
+
+/// Whether a node is a current replica of a storage key. A key of no bucket is not stored anyway.
+fn is_held(view: &View, key: &[u8], node: NodeId) -> bool {
+    let replicas = parse_storage_key(key)
+        .and_then(|(hash, bucket, _)| Some(ReplicaSet::of(view, view.bucket(bucket)?, hash)));
+    replicas.is_none_or(|set| set.regions.iter().any(|list| list.nodes.contains(&node)))
 }
 
 /// Whether a write was refused because this node's disk is full.

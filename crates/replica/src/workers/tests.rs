@@ -44,6 +44,7 @@ pub(crate) fn node<'a, S>(
         settings,
         disk: DiskState::Ok,
         takes_copies: true,
+        takes_moves: true,
         has_clients: false,
         random: 0,
     }

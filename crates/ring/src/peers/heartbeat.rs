@@ -6,6 +6,7 @@
 use super::overlay::Overlay;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::survey::Silence;
+use std::collections::BTreeMap;
 
 /// The default pause between two rounds, in milliseconds.
 pub const INTERVAL_MS: u64 = 5_000;
@@ -15,6 +16,8 @@ pub const TIMEOUT_MS: u64 = 2_000;
 const ROUNDS_UNTIL_PROBED: u32 = 2;
 /// After this many rounds without contact, a neighbor is reported as silent.
 const ROUNDS_UNTIL_SILENT: u32 = 3;
+/// After this many failed heartbeats in a row, a peer counts as lost.
+const FAILURES_UNTIL_LOST: u32 = 2;
 
 /// One node's record of its neighbors.
 #[derive(Clone, Debug)]
@@ -26,6 +29,15 @@ pub struct Heartbeats {
     began_ms: u64,
     /// Sorted by id.
     neighbors: Vec<Neighbor>,
+    /// The peers of the current round whose last heartbeat from this node has failed.
+    failing: BTreeMap<NodeId, Failing>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Failing {
+    failures: u32,
+    /// Whether its own heartbeats have arrived since it was lost.
+    is_heard: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +66,7 @@ impl Heartbeats {
             round_ms_max: interval_ms.saturating_add(TIMEOUT_MS),
             began_ms: 0,
             neighbors: Vec::new(),
+            failing: BTreeMap::new(),
         }
     }
 
@@ -78,8 +91,11 @@ impl Heartbeats {
         };
         self.neighbors = overlay.neighbors(self.own).into_iter().map(aged).collect();
         let overdue = self.missed(ROUNDS_UNTIL_PROBED).map(|one| one.node);
+        let failing = self.failing.keys().copied();
+        let overdue = overdue.chain(failing.filter(|node| self.place(*node).is_some()));
         let peers = overlay.successors(self.own).into_iter().chain(overdue);
         let regular = with_fellow_voters(peers.collect(), voters, self.own);
+        self.failing.retain(|node, _| regular.contains(node));
         let members = overlay.members();
         let drawn = members.get((random % members.len().max(1) as u64) as usize);
         let occasional = drawn.filter(|node| **node != self.own && !regular.contains(node));
@@ -94,6 +110,43 @@ impl Heartbeats {
         if let Some(at) = self.place(node) {
             (self.neighbors[at].rounds, self.neighbors[at].silent_ms) = (0, 0);
         }
+    }
+
+    /// Records that a peer answered this node's heartbeat. Returns whether it had been lost.
+    pub fn handle_answer(&mut self, node: NodeId) -> bool {
+        self.handle_contact(node);
+        self.failing.remove(&node).is_some_and(Failing::is_lost)
+    }
+
+    /// Records that a heartbeat to a regular peer failed. Returns whether it is lost from now on.
+    pub fn handle_failure(&mut self, node: NodeId) -> bool {
+        let failing = self.failing.entry(node).or_default();
+        failing.failures = failing.failures.saturating_add(1);
+        failing.failures == FAILURES_UNTIL_LOST
+    }
+
+    /// Records a peer's own heartbeat. Returns whether it is the first since the peer was lost, so
+    /// that the peer has probably returned.
+    pub fn handle_heartbeat(&mut self, node: NodeId) -> bool {
+        self.handle_contact(node);
+        let lost = self.failing.get_mut(&node).filter(|one| one.is_lost());
+        lost.is_some_and(|lost| !std::mem::replace(&mut lost.is_heard, true))
+    }
+
+    /// The peers that do not answer this node, sorted by id.
+    pub fn lost(&self) -> impl Iterator<Item = NodeId> {
+        let lost = self.failing.iter().filter(|(_, one)| one.is_lost());
+        lost.map(|(node, _)| *node)
+    }
+
+    /// Whether a lost peer is running, but the link to it works in only one direction.
+    pub fn has_one_way_link(&self) -> bool {
+        let is_running = |node| {
+            let neighbor = self.place(node).map(|at| self.neighbors[at]);
+            neighbor.is_some_and(|one| one.rounds <= ROUNDS_UNTIL_PROBED)
+        };
+        let mut failing = self.failing.iter();
+        failing.any(|(node, one)| one.is_heard && is_running(*node))
     }
 
     /// The silent neighbors, sorted by id.
@@ -111,6 +164,12 @@ impl Heartbeats {
     fn place(&self, node: NodeId) -> Option<usize> {
         let found = self.neighbors.binary_search_by_key(&node, |one| one.node);
         found.ok()
+    }
+}
+
+impl Failing {
+    fn is_lost(self) -> bool {
+        self.failures >= FAILURES_UNTIL_LOST
     }
 }
 
@@ -145,6 +204,24 @@ mod tests {
         assert_eq!(round(NodeId(9)).occasional, Some(NodeId(78)));
         assert!(round(OWN).regular.starts_with(&voters[1..]));
         assert_eq!(round(OWN).regular.len(), 10);
+    }
+
+    #[test]
+    fn a_peer_is_lost_and_found_once_whether_or_not_its_own_heartbeats_arrive() {
+        let overlay = overlay(3);
+        let peer = NodeId(2);
+        let mut heartbeats = Heartbeats::new(OWN, 5_000);
+        let mut fail = || {
+            let round = heartbeats.begin_round(&overlay, &[], 0, 0);
+            assert!(round.regular.contains(&peer));
+            heartbeats.handle_failure(peer)
+        };
+        assert_eq!([fail(), fail(), fail()], [false, true, false]);
+        assert!(!heartbeats.has_one_way_link());
+        assert!(heartbeats.handle_heartbeat(peer) && !heartbeats.handle_heartbeat(peer));
+        assert!(heartbeats.lost().eq([peer]) && heartbeats.has_one_way_link());
+        assert!(heartbeats.handle_answer(peer) && !heartbeats.handle_answer(peer));
+        assert_eq!(heartbeats.lost().count(), 0);
     }
 
     #[test]

@@ -28,10 +28,12 @@ mod positions;
 mod prefix_zones;
 mod quota;
 mod rebalance;
+mod space;
 mod steps;
 mod zones;
 
 pub use rebalance::{Present, rebalance};
+pub use space::Room;
 pub use steps::{Limits, Move, NodeStatus, moves};
 
 /// The most partitions a table may have.
@@ -172,6 +174,41 @@ pub fn build(candidates: &[Candidate], spec: &TableSpec) -> Result<Vec<RegionPla
         .into_iter()
         .map(|(name, zones)| build_region(name, zones.into_values(), spec));
     Ok(plans.collect())
+}
+
+/// The partition replicas that [`rebalance()`] would give each member, without planning their
+/// lists. `held` is the number that each member has now.
+///
+/// # Errors
+/// As [`build`].
+pub(crate) fn quotas(
+    members: &[Option<Candidate>],
+    held: &[u32],
+    spec: &TableSpec,
+) -> Result<Vec<u32>, PlanError> {
+    let mut quotas = vec![0; members.len()];
+    for zones in regions_of(staying(members, spec)?).into_values() {
+        let region = Region::new(zones.into_values(), spec);
+        let indices = || region.nodes.iter().map(|node| node.member as usize);
+        let held: Vec<_> = indices().map(|member| held[member]).collect();
+        for (member, quota) in indices().zip(quota::share(&region, &held).quotas) {
+            quotas[member] = quota;
+        }
+    }
+    Ok(quotas)
+}
+
+/// The members that should hold replicas, each with its index.
+fn staying<'a>(
+    members: &'a [Option<Candidate>],
+    spec: &TableSpec,
+) -> Result<Vec<(u32, &'a Candidate)>, PlanError> {
+    let staying: Vec<_> = (0u32..)
+        .zip(members)
+        .filter_map(|(member, candidate)| Some((member, candidate.as_ref()?)))
+        .collect();
+    check(staying.iter().map(|(_, candidate)| *candidate), spec)?;
+    Ok(staying)
 }
 
 /// Nodes by region name and zone name.

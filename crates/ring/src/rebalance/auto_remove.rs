@@ -15,10 +15,13 @@
 //! A removal is an ordinary decommission. It never marks a node as lost, so a partition with too
 //! few surviving replicas still waits for the node or for an operator.
 
+use super::plan::RingChange;
+use super::projection::{Disks, Limit, Projector};
 use super::reconcile::list_length;
 use crate::peers::overlay::Overlay;
 use crate::peers::survey;
 use annulet_protocol::auto_remove::{Hold, REMOVALS_MAX};
+use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::survey::ClusterSummary;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -54,12 +57,14 @@ pub fn interval_ms(after_ms: u64) -> u64 {
 }
 
 impl AutoRemover {
-    /// Takes a summary of the whole cluster. `now_ms` is a monotonic time.
+    /// Takes a summary of the whole cluster, and the disks that nodes have reported. `now_ms` is a
+    /// monotonic time.
     pub fn decide(
         &mut self,
         view: &View,
         overlay: &Overlay,
         summary: &ClusterSummary,
+        disks: &Disks,
         now_ms: u64,
     ) -> Decision {
         let settings = view.auto_remove();
@@ -68,7 +73,8 @@ impl AutoRemover {
             self.calm_ms = None;
             return decision;
         };
-        let mut zones = Zones::of(view, summary);
+        let zones = Zones::of(view, summary);
+        let mut due = Vec::new();
         let silent = summary.unreachable.iter();
         let silent: Vec<_> = silent.filter_map(|node| view.member(*node)).collect();
         let allowed = view.members.len() * usize::from(settings.unreachable_percent_max);
@@ -86,12 +92,14 @@ impl AutoRemover {
                 Err(hold) => decision.held.push((member.id, hold)),
                 Ok(ms) if ms < after_ms => decision.held.push((member.id, Hold::Waiting)),
                 Ok(_) if !is_calm => decision.held.push((member.id, Hold::Settling)),
-                Ok(_) if decision.removed.len() == REMOVALS_MAX => decision.has_more = true,
-                Ok(ms) => match zones.reserve(member) {
-                    Ok(()) => decision.removed.push((member.id, ms)),
-                    Err(hold) => decision.held.push((member.id, hold)),
-                },
+                Ok(_) if !zones.has_enough(&member.region) => {
+                    decision.held.push((member.id, Hold::TooFewZones));
+                }
+                Ok(ms) => due.push((member, ms)),
             }
+        }
+        if !due.is_empty() {
+            decision.remove_what_fits(view, &all_disks(view, summary, disks), due);
         }
         decision
     }
@@ -105,6 +113,58 @@ impl AutoRemover {
         self.calm_ms = (!is_outage).then_some((first_ms, now_ms));
         now_ms.saturating_sub(first_ms)
     }
+}
+
+impl Decision {
+    /// Removes the due nodes whose data the others can take, beside that of the earlier ones.
+    fn remove_what_fits(&mut self, view: &View, disks: &Disks, due: Vec<(&Member, u64)>) {
+        let projector = Projector::new(view, disks);
+        let mut leaving = Vec::new();
+        // A node like one that has not fitted needs no projection of its own.
+        let mut too_large = BTreeSet::new();
+        for (member, silent_ms) in due {
+            if self.removed.len() == REMOVALS_MAX {
+                self.has_more = true;
+                break;
+            }
+            leaving.push(RingChange::Leave(member.id));
+            let kind = (&member.region, &member.zone, member.capacity);
+            let fits = !too_large.contains(&kind)
+                && (projector.after(&leaving))
+                    .is_ok_and(|after| after.missing_bytes(member.id, Limit::Soft) == 0);
+            if fits {
+                self.removed.push((member.id, silent_ms));
+            } else {
+                leaving.pop();
+                too_large.insert(kind);
+                self.held.push((member.id, Hold::NoSpace));
+            }
+        }
+        self.held.sort_by_key(|(node, _)| *node);
+    }
+}
+
+/// A disk for every member. One that has not reported its disk, as nodes before 0.6.0 do not, gets
+/// a part of its zone's totals. An unreachable one holds as much, but has no free space.
+fn all_disks(view: &View, summary: &ClusterSummary, reported: &Disks) -> Disks {
+    let zones = summary.zones.iter();
+    let zones: BTreeMap<_, _> = zones.map(|one| ((&one.region, &one.zone), one)).collect();
+    let disk = |member: &Member| {
+        let is_up = !summary.is_unreachable(member.id);
+        if let Some(disk) = reported.get(&member.id).filter(|_| is_up) {
+            return Some((member.id, *disk));
+        }
+        let zone = zones.get(&(&member.region, &member.zone))?;
+        let part = |bytes: u64| {
+            let scaled = u128::from(bytes) * u128::from(member.capacity);
+            u64::try_from(scaled / u128::from(zone.capacity.max(1))).unwrap_or(u64::MAX)
+        };
+        let free_bytes = if is_up { part(zone.spare_bytes) } else { 0 };
+        let mut disk = DiskSpace::new(free_bytes, free_bytes, 0, 100);
+        disk.stored_bytes = part(zone.stored_bytes);
+        Some((member.id, disk))
+    };
+    view.members.iter().filter_map(disk).collect()
 }
 
 /// Whether a node's silence is worth reporting. Reports about the others could fill a summary.
@@ -162,18 +222,12 @@ fn silent_ms(
 struct Zones<'a> {
     regions: BTreeMap<&'a str, BTreeMap<&'a str, Zone>>,
     replicas: usize,
-    /// The capacity that is being decommissioned, by region and zone.
-    leaving: BTreeMap<(&'a str, &'a str), u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Zone {
     active: usize,
     reachable: usize,
-    /// The totals of the nodes that answered.
-    capacity: u128,
-    stored_bytes: u128,
-    spare_bytes: u128,
 }
 
 impl<'a> Zones<'a> {
@@ -181,7 +235,6 @@ impl<'a> Zones<'a> {
         let mut zones = Self {
             regions: BTreeMap::new(),
             replicas: list_length(view),
-            leaving: BTreeMap::new(),
         };
         for member in &view.members {
             if member.state == MemberState::Active {
@@ -189,16 +242,6 @@ impl<'a> Zones<'a> {
                 let zone = region.entry(&member.zone).or_default();
                 zone.active += 1;
                 zone.reachable += usize::from(!summary.is_unreachable(member.id));
-            } else if member.state.is_to_go() {
-                zones.add_leaving(member);
-            }
-        }
-        for totals in &summary.zones {
-            let region = zones.regions.get_mut(totals.region.as_str());
-            if let Some(zone) = region.and_then(|region| region.get_mut(totals.zone.as_str())) {
-                zone.capacity = totals.capacity.into();
-                zone.stored_bytes = totals.stored_bytes.into();
-                zone.spare_bytes = totals.spare_bytes.into();
             }
         }
         zones
@@ -214,34 +257,9 @@ impl<'a> Zones<'a> {
         zones.any(|zone| zone.reachable == 0)
     }
 
-    fn add_leaving(&mut self, member: &'a Member) {
-        let leaving = self.leaving.entry((&member.region, &member.zone));
-        *leaving.or_default() += u64::from(member.capacity);
-    }
-
-    /// Checks that the other nodes can take a member's data, besides that of the nodes that are
-    /// leaving already, and counts the member among those.
-    fn reserve(&mut self, member: &'a Member) -> Result<(), Hold> {
-        let region = self.regions.get(member.region.as_str());
-        let region = region.filter(|zones| zones.len() >= self.needed());
-        let region = region.ok_or(Hold::TooFewZones)?;
-        // With no more zones than replicas, the data may have to stay within its zone.
-        let takes_part = |zone: &str| region.len() > self.replicas || zone == member.zone;
-        let sum = |total: fn(&Zone) -> u128| -> u128 {
-            let zones = region.iter().filter(|(name, _)| takes_part(name));
-            zones.map(|(_, zone)| total(zone)).sum()
-        };
-        let leaving = self.leaving.iter();
-        let leaving = leaving.filter(|((of, zone), _)| *of == member.region && takes_part(zone));
-        let moving = leaving.map(|(_, capacity)| *capacity).sum::<u64>();
-        let moving = u128::from(moving + u64::from(member.capacity));
-        // A dead node is taken to hold as much per unit of capacity as the nodes that answered.
-        let needed = (sum(|zone| zone.stored_bytes) * moving).checked_div(sum(|z| z.capacity));
-        if needed.is_none_or(|needed| needed >= sum(|zone| zone.spare_bytes)) {
-            return Err(Hold::NoSpace);
-        }
-        self.add_leaving(member);
-        Ok(())
+    fn has_enough(&self, region: &str) -> bool {
+        let zones = self.regions.get(region);
+        zones.is_some_and(|zones| zones.len() >= self.needed())
     }
 }
 

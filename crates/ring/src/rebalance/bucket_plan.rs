@@ -1,5 +1,7 @@
 //! A dry run of a bucket move: what it copies, and whether that fits.
 
+use super::plan::RingChange;
+use super::projection::{Disks, Limit, NodeSpace, Projector};
 use crate::metadata::moves::active_nodes;
 use crate::placement::layout::Layout;
 use annulet_protocol::bucket::Bucket;
@@ -27,6 +29,8 @@ pub struct BucketMovePlan {
     pub list_length: Option<u8>,
     /// The regions that hold the bucket before or afterwards, sorted by name.
     pub regions: Vec<RegionPlan>,
+    /// The projected disk use of each node that reports its disk, sorted by id.
+    pub space: Vec<NodeSpace>,
 }
 
 /// The effect of a bucket move on one region.
@@ -48,7 +52,8 @@ pub struct RegionPlan {
 }
 
 impl BucketMovePlan {
-    /// The plan for a bucket of which one copy has `bucket_bytes`, given the totals of all zones.
+    /// The plan for a bucket of which one copy has `bucket_bytes`, given the totals of all zones and
+    /// the disks of the nodes.
     #[doc(hidden)]
     pub fn of(
         view: &View,
@@ -56,6 +61,7 @@ impl BucketMovePlan {
         target: &BucketLayout,
         bucket_bytes: Option<u64>,
         zones: &[ZoneSummary],
+        disks: &Disks,
     ) -> Self {
         let layouts = [Layout::of(view, bucket), Layout::from(target)];
         let nodes = layouts.map(|layout| active_nodes(view, layout));
@@ -84,15 +90,29 @@ impl BucketMovePlan {
         let regions: Vec<_> = names.into_iter().map(region).collect();
         let new = regions.iter().filter(|one| one.replicas_before == 0);
         let is_longer = super::reconcile::list_length(view) < target.replicas.into();
+        let list_length = is_longer.then_some(target.replicas);
+        let changes = Vec::from_iter(list_length.map(RingChange::ListLength));
+        let space = Projector::new(view, disks)
+            .after(&changes)
+            .map(|mut after| {
+                after.add_bucket(Some(layouts[0]), layouts[1], bytes_of(1));
+                after.nodes(Limit::Soft)
+            });
         Self {
             replicas: target.replicas,
             homes: target.regions.clone(),
             bucket_bytes,
             copied_bytes: regions.iter().map(RegionPlan::added_bytes).sum(),
             wan_bytes: new.map(RegionPlan::added_bytes).sum(),
-            list_length: is_longer.then_some(target.replicas),
+            list_length,
             regions,
+            space: space.unwrap_or_default(),
         }
+    }
+
+    /// Whether every disk can take its part of the bucket.
+    pub fn fits(&self) -> bool {
+        self.regions.iter().all(RegionPlan::fits) && self.space.iter().all(NodeSpace::fits)
     }
 
     /// Whether the bucket enters or leaves a region.
@@ -108,7 +128,7 @@ impl RegionPlan {
         self.stored_bytes_after.saturating_sub(self.stored_bytes)
     }
 
-    /// Whether its disks can take them.
+    /// Whether its disks together can take them. [`BucketMovePlan::fits`] checks each disk.
     pub fn fits(&self) -> bool {
         self.added_bytes() <= self.spare_bytes
     }

@@ -11,8 +11,8 @@
 //!    the next step ([`reconcile`]), unless they end a bucket move or an erasure ([`cleanup`]).
 //! 3. It asks the replicas of the partitions that would start moving whether they are up and have
 //!    disk space. If one is down or short of space, it plans again. No move starts that would wait
-//!    for a node that is down, or copy data that other nodes still have to a disk that is filling
-//!    up.
+//!    for a node that is down, copy data that other nodes still have to a disk that is filling up,
+//!    or copy a partition to a disk that cannot take it.
 //!
 //! An unreachable node delays a pass by a full request timeout. Such nodes are therefore retried a
 //! few at a time, and only in some passes. Moves that wait for them cannot finish anyway.
@@ -22,11 +22,14 @@
 //!
 //! The caller performs each [`Effect`] and reports the result.
 
+mod disks;
+
 use super::cleanup::{self, Confirmations};
+use super::reconcile::Missing;
 use super::{reconcile, switch};
 use crate::metadata::activate;
 use crate::peers::overlay::SMALL_MAX;
-use crate::placement::planner::Limits;
+use crate::placement::planner::{Limits, Room};
 use crate::placement::replicas::{current_lists, next_lists};
 use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::{ChangeId, NodeId};
@@ -36,6 +39,7 @@ use annulet_protocol::metadata::{
 };
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
+use disks::Disks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -80,8 +84,7 @@ pub struct Controller {
     handing: BTreeSet<NodeId>,
     /// The nodes that did not answer their last request.
     silent: BTreeMap<NodeId, Silence>,
-    /// The nodes that last reported being short of disk space, with the time of the report.
-    filling: BTreeMap<NodeId, u64>,
+    disks: Disks,
     /// The nodes that last reported a recovery from a crash, with the time of the report.
     recovering: BTreeMap<NodeId, u64>,
     /// The earliest time to retry unreachable nodes.
@@ -90,13 +93,16 @@ pub struct Controller {
     last_pass_ms: u64,
     pause_ms: u64,
     /// The ordinal of the last epoch that needed no change, and the nodes then short of disk space.
-    still: Option<(u64, Vec<NodeId>)>,
+    still: Option<(u64, Shortage)>,
     /// The next pause if work is still in progress.
     soon_ms: u64,
     /// The rest of a step that exceeds one epoch. It applies only directly after the last part.
     rest: Option<EpochRecord>,
     confirmations: Confirmations,
 }
+
+/// The nodes whose disks are filling up, and those with limited room.
+type Shortage = (Vec<NodeId>, Vec<(NodeId, Room)>);
 
 /// The period during which a node has not answered.
 #[derive(Clone, Copy, Debug)]
@@ -161,8 +167,23 @@ pub struct Findings {
     /// The nodes that did not answer their last request, including the `lost` ones. While a node is
     /// lost, the recovering nodes count too: they may be waiting for it, and serve no move.
     pub silent: Vec<NodeId>,
-    /// The nodes that are short of disk space.
+    /// The nodes whose disks are filling up.
     pub filling: Vec<NodeId>,
+    /// The nodes whose disks limit the moves to them.
+    pub tight: Vec<(NodeId, Room)>,
+}
+
+impl Findings {
+    /// The input of [`reconcile::follow`], given the nodes without a recent heartbeat.
+    pub fn missing<'a>(&'a self, absent: &'a [NodeId]) -> Missing<'a> {
+        Missing {
+            lost: &self.lost,
+            silent: &self.silent,
+            absent,
+            filling: &self.filling,
+            tight: &self.tight,
+        }
+    }
 }
 
 impl Default for Controller {
@@ -172,7 +193,7 @@ impl Default for Controller {
             handing_ms: HANDING_MS,
             handing: BTreeSet::new(),
             silent: BTreeMap::new(),
-            filling: BTreeMap::new(),
+            disks: Disks::default(),
             recovering: BTreeMap::new(),
             retry_at_ms: 0,
             last_pass_ms: 0,
@@ -208,7 +229,7 @@ pub fn is_surveyed(view: &View) -> bool {
 impl Controller {
     /// Whether the view needs no further automatic change.
     pub fn is_done_with(&self, view: &View) -> bool {
-        self.filling.is_empty() && self.is_still(view)
+        self.disks.short().next().is_none() && self.is_still(view)
     }
 
     /// The nodes that did not answer their last request.
@@ -216,12 +237,23 @@ impl Controller {
         self.silent.keys().copied().collect()
     }
 
+    /// The nodes whose disks cannot take another partition.
+    pub fn without_room(&self) -> Vec<NodeId> {
+        let tight = self.disks.tight().iter();
+        let full = tight.filter(|(_, room)| room.moves_max() == 0);
+        full.map(|(node, _)| *node).collect()
+    }
+
+    fn shortage(&self) -> Shortage {
+        (self.disks.filling(), self.disks.tight().to_vec())
+    }
+
     /// Whether an earlier pass found nothing to do, with this view and the same nodes short of
     /// space.
     fn is_still(&self, view: &View) -> bool {
         let still = self.still.as_ref();
-        still.is_some_and(|(epoch, filling)| {
-            *epoch == view.ordinal() && filling.iter().eq(self.filling.keys())
+        still.is_some_and(|(epoch, shortage)| {
+            *epoch == view.ordinal() && *shortage == self.shortage()
         })
     }
 
@@ -267,8 +299,7 @@ impl Controller {
         }
         // An unreachable node may return, and the view may then need a change.
         if self.silent.is_empty() && !reconcile::lacks_voters(view) {
-            let filling = self.filling.keys().copied().collect();
-            self.still = Some((view.ordinal(), filling));
+            self.still = Some((view.ordinal(), self.shortage()));
         }
         EVERY_MS
     }
@@ -293,13 +324,17 @@ impl Controller {
         least_recently_asked(down.map(|(node, silence)| (*node, silence.until_ms)))
     }
 
-    /// Records which of the `asked` nodes answered, and which are short of disk space or
-    /// recovering.
-    fn record(&mut self, asked: &[NodeId], answers: &[(NodeId, MetadataAnswer)], now_ms: u64) {
+    /// Records which nodes answered a pass's latest request, their disks, and which are recovering.
+    fn record(
+        &mut self,
+        view: &View,
+        asked: &[NodeId],
+        answers: &[(NodeId, MetadataAnswer)],
+        now_ms: u64,
+    ) {
         self.last_pass_ms = now_ms;
         let there: BTreeSet<_> = answers.iter().map(|(from, _)| from).collect();
         for node in asked {
-            self.filling.remove(node);
             self.recovering.remove(node);
             if there.contains(node) {
                 self.silent.remove(node);
@@ -313,13 +348,14 @@ impl Controller {
                 silence.misses = silence.misses.saturating_add(1);
             }
         }
-        for (node, answer) in answers {
-            if let MetadataAnswer::Copied(report) = answer {
-                let entry = (*node, now_ms);
-                self.filling.extend(report.fills_up.then_some(entry));
-                self.recovering.extend(report.recovers.then_some(entry));
-            }
-        }
+        let reports = answers.iter().filter_map(|(node, answer)| match answer {
+            MetadataAnswer::Copied(report) => Some((*node, report)),
+            _ => None,
+        });
+        let recovering = reports.clone().filter(|(_, report)| report.recovers);
+        self.recovering
+            .extend(recovering.map(|(node, _)| (node, now_ms)));
+        self.disks.record(view, asked, reports, now_ms);
     }
 
     fn findings(&self, look: &Look) -> Findings {
@@ -355,7 +391,8 @@ impl Controller {
             handed: look.handed.clone(),
             lost,
             silent,
-            filling: self.filling.keys().copied().collect(),
+            filling: self.disks.filling(),
+            tight: self.disks.tight().to_vec(),
         }
     }
 }
@@ -403,8 +440,8 @@ impl Look {
         answers: Vec<(NodeId, MetadataAnswer)>,
         now_ms: u64,
     ) -> Effect {
-        let filling = controller.filling.clone();
-        controller.record(&self.asked, &answers, now_ms);
+        let planned_with = controller.shortage();
+        controller.record(&self.view, &self.asked, &answers, now_ms);
         if matches!(self.stage, Stage::Joining) {
             let ready = ready(&self.view, &answers);
             return match activate(&self.view, self.change, &ready) {
@@ -414,8 +451,7 @@ impl Look {
         }
         if let Stage::Replicas(record) = &self.stage {
             let is_silent = |node: &NodeId| controller.silent.contains_key(node);
-            let is_known = |node: &NodeId| filling.contains_key(node);
-            if controller.filling.keys().all(is_known) && !self.asked.iter().any(is_silent) {
+            if controller.shortage() == planned_with && !self.asked.iter().any(is_silent) {
                 return Effect::Done(Some(controller.split(record.clone())));
             }
         } else {
@@ -429,7 +465,8 @@ impl Look {
             if let Some(record) = confirmations.next_record(&self.view, self.change) {
                 return Effect::Done(Some(record));
             }
-            let waits_for_room = !controller.filling.is_empty() && controller.silent.is_empty();
+            let is_short = controller.disks.short().next().is_some();
+            let waits_for_room = is_short && controller.silent.is_empty();
             if waits_for_room && controller.is_still(&self.view) {
                 // The same nodes are short of space, so planning again would find nothing.
                 return Effect::Done(None);
@@ -456,9 +493,6 @@ impl Look {
 
     fn ask_for_copies(&mut self, controller: &mut Controller, now_ms: u64) -> Effect {
         let view = &self.view;
-        controller
-            .filling
-            .retain(|node, _| view.member(*node).is_some());
         controller
             .recovering
             .retain(|node, _| view.member(*node).is_some());
@@ -487,10 +521,11 @@ impl Look {
             asked.extend(missed.map(|(node, _)| *node));
         }
         // Poll nodes that are short of space or recovering, so that their moves start soon after.
-        for nodes in [&controller.filling, &controller.recovering] {
-            let nodes = nodes.iter().map(|(node, said_ms)| (*node, *said_ms));
-            asked.extend(least_recently_asked(nodes));
-        }
+        asked.extend(least_recently_asked(controller.disks.short()));
+        let recovering = controller.recovering.iter();
+        asked.extend(least_recently_asked(
+            recovering.map(|(node, ms)| (*node, *ms)),
+        ));
         self.stage = Stage::Copies;
         self.asked = asked.into_iter().collect();
         self.asked_ms = now_ms;

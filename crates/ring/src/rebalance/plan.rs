@@ -9,13 +9,14 @@
 //! - `members`: the set of nodes after the changes
 //! - `tally`: the differences between two tables
 
-mod members;
+pub(super) mod members;
 mod tally;
 #[cfg(test)]
 mod tests;
 
 use crate::metadata;
 use crate::placement::planner::{self, PlanError, TableSpec};
+use crate::rebalance::projection::NodeSpace;
 use crate::rebalance::reconcile;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
@@ -90,6 +91,9 @@ pub struct RebalancePlan {
     pub idle: Vec<UnusableCapacity>,
     /// How replicas are spread over zones, for each region.
     pub zones: Vec<RegionZones>,
+    /// The projected disk use of each node that reports its disk, sorted by id. A plan from
+    /// [`RebalancePlan::of`] has none.
+    pub space: Vec<NodeSpace>,
 }
 
 /// Partition replicas that would move from one node to another.
@@ -247,6 +251,7 @@ impl RebalancePlan {
             members: tally.members(&candidates),
             idle: tally.idle(&candidates, &wanted, spec.partitions),
             zones: tally.zones(&candidates, &wanted),
+            space: Vec::new(),
         })
     }
 
@@ -260,7 +265,10 @@ impl RebalancePlan {
 }
 
 /// The length of the preference lists after the changes.
-fn list_length(view: &View, changes: &[RingChange]) -> Result<usize, RebalancePlanError> {
+pub(super) fn list_length(
+    view: &View,
+    changes: &[RingChange],
+) -> Result<usize, RebalancePlanError> {
     let mut lengths = changes.iter().filter_map(|change| match change {
         RingChange::ListLength(length) => Some(*length),
         RingChange::Leave(_)

@@ -10,7 +10,7 @@ use super::switch;
 use crate::metadata::{end_joint, voters};
 use crate::placement::layout::Layout;
 use crate::placement::planner::{
-    self, Candidate, Limits, Move, NodeStatus, PlanError, Present, TableSpec,
+    self, Candidate, Limits, Move, NodeStatus, PlanError, Present, Room, TableSpec,
 };
 use crate::placement::replicas::{current_lists, next_lists};
 use annulet_protocol::ids::{ChangeId, NodeId};
@@ -34,8 +34,10 @@ pub struct Missing<'a> {
     pub silent: &'a [NodeId],
     /// Without a recent heartbeat. None of them becomes a voter.
     pub absent: &'a [NodeId],
-    /// Short of disk space. They are not sent data that other nodes still have.
+    /// With a disk that is filling up. They are not sent data that other nodes still have.
     pub filling: &'a [NodeId],
+    /// With a disk that can take only a few partitions, or none.
+    pub tight: &'a [(NodeId, Room)],
 }
 
 impl Missing<'_> {
@@ -49,6 +51,16 @@ impl Missing<'_> {
 
     pub(super) fn fills_up(self, node: NodeId) -> bool {
         self.filling.binary_search(&node).is_ok()
+    }
+
+    pub(super) fn room(self, node: NodeId) -> Option<Room> {
+        let found = self.tight.binary_search_by_key(&node, |(node, _)| *node);
+        found.ok().map(|at| self.tight[at].1)
+    }
+
+    /// Whether the moves to a node must be aborted.
+    pub(super) fn is_exhausted(self, node: NodeId) -> bool {
+        self.room(node).is_some_and(|room| room <= Room::Exhausted)
     }
 }
 
@@ -92,7 +104,7 @@ pub fn follow_uncut(
 ) -> Result<Option<EpochRecord>, PlanError> {
     let (done, handed) = finished;
     debug_assert!(missing.lost.is_sorted() && missing.silent.is_sorted());
-    debug_assert!(missing.filling.is_sorted());
+    debug_assert!(missing.filling.is_sorted() && missing.tight.is_sorted());
     let voters = voters::follow(&view.members, &view.tip.keepers, missing.absent);
     let mut record = base_record(view, change, &voters);
     let mut after = view.clone();
@@ -159,6 +171,7 @@ pub(crate) fn list_length(view: &View) -> usize {
 
 /// Completes the moves in `done`, and aborts a move if:
 /// - its incoming node is lost or no longer active,
+/// - a node that it copies data to has run out of disk space,
 /// - it would shorten a list below the current target length, or
 /// - it waits for a lost node that could be replaced first, even in another region's list.
 ///
@@ -192,30 +205,7 @@ fn close_moves(
         let due = due.get(joint.region.as_str()).copied().unwrap_or(0);
         joint.next.len() < due && joint.next.len() < current
     };
-    let is_lost = |index: usize| node_status(view, missing, index) == NodeStatus::Lost;
-    let waits = |joint: &Joint| {
-        let mut stay = 0;
-        let mut go = 0;
-        for table in &view.table.regions {
-            let is_here = table.region == joint.region;
-            for replica in table
-                .list(joint.partition)
-                .filter(|replica| is_lost(*replica))
-            {
-                if is_here && !joint.next.contains(&(replica as u32)) {
-                    go += 1;
-                } else {
-                    stay += 1;
-                }
-            }
-        }
-        // A move replaces one replica, so if two are lost, one stays in either case.
-        let is_silent = |index: &u32| {
-            let status = node_status(view, missing, *index as usize);
-            !status.answers() && status != NodeStatus::LossAccepted
-        };
-        go == 0 && stay > 0 && (!is_local(view, joint) || joint.next.iter().any(is_silent))
-    };
+    let rules = CopyRules::of(view);
     let changes = view.table.joint.iter().filter_map(|joint| {
         let place = ListPlace {
             partition: joint.partition,
@@ -229,7 +219,10 @@ fn close_moves(
             Some(ListChange::Aborted(place))
         } else if is_done {
             Some(ListChange::Closed(place))
-        } else if is_futile || waits(joint) {
+        } else if is_futile
+            || waits(view, joint, missing)
+            || overfills(view, joint, &rules, missing)
+        {
             Some(ListChange::Aborted(place))
         } else {
             None
@@ -241,6 +234,46 @@ fn close_moves(
         end_joint(view, change.partition(), takes, epoch);
     }
     changes
+}
+
+/// Whether a move waits for a lost node that another move could replace.
+fn waits(view: &View, joint: &Joint, missing: Missing<'_>) -> bool {
+    let is_lost = |index: &usize| node_status(view, missing, *index) == NodeStatus::Lost;
+    let mut stay = 0;
+    let mut go = 0;
+    for table in &view.table.regions {
+        let is_here = table.region == joint.region;
+        for replica in table.list(joint.partition).filter(is_lost) {
+            if is_here && !joint.next.contains(&(replica as u32)) {
+                go += 1;
+            } else {
+                stay += 1;
+            }
+        }
+    }
+    // A move replaces one replica, so if two are lost, one stays in either case.
+    let is_silent = |index: &u32| {
+        let status = node_status(view, missing, *index as usize);
+        !status.answers() && status != NodeStatus::LossAccepted
+    };
+    go == 0 && stay > 0 && (!is_local(view, joint) || joint.next.iter().any(is_silent))
+}
+
+/// Whether a move copies data to a node that has run out of disk space.
+fn overfills(view: &View, joint: &Joint, rules: &CopyRules<'_>, missing: Missing<'_>) -> bool {
+    let is_exhausted = |index: &&u32| {
+        let member = view.members.get(**index as usize);
+        member.is_some_and(|member| missing.is_exhausted(member.id))
+    };
+    let mut exhausted = joint.next.iter().filter(is_exhausted);
+    exhausted.any(|index| rules.receives(&joint.region, &current(view, joint), &joint.next, index))
+}
+
+/// The list that a move changes.
+fn current(view: &View, joint: &Joint) -> Vec<u32> {
+    let table = view.table.regions.iter().find(|t| t.region == joint.region);
+    let current = table.into_iter().flat_map(|t| t.list(joint.partition));
+    current.map(|index| index as u32).collect()
 }
 
 /// The next replicas that must report that they have streamed a joint partition.
@@ -275,9 +308,7 @@ fn skipped(view: &View, joint: &Joint, lost: &[NodeId]) -> Vec<NodeId> {
     let dead = dead.filter_map(|index| view.members.get(*index as usize));
     let mut dead: Vec<_> = dead.map(|member| member.id).collect();
     if !dead.is_empty() {
-        let table = view.table.regions.iter().find(|t| t.region == joint.region);
-        let current = table.into_iter().flat_map(|t| t.list(joint.partition));
-        let current: Vec<_> = current.map(|index| index as u32).collect();
+        let current = current(view, joint);
         let rules = CopyRules::of(view);
         if !rules.at(joint.partition).rebuilds_without(
             &joint.region,
@@ -410,8 +441,11 @@ pub(super) fn node_status(view: &View, missing: Missing<'_>, index: usize) -> No
     };
     match *state {
         MemberState::Active if missing.is_silent(*id) => NodeStatus::Down,
-        MemberState::Active if missing.fills_up(*id) => NodeStatus::Filling,
-        MemberState::Active => NodeStatus::Stays,
+        MemberState::Active => match (missing.room(*id), missing.fills_up(*id)) {
+            (Some(room), is_filling) => NodeStatus::Tight { room, is_filling },
+            (None, true) => NodeStatus::Filling,
+            (None, false) => NodeStatus::Stays,
+        },
         MemberState::Lost => NodeStatus::LossAccepted,
         _ if missing.is_lost(*id) => NodeStatus::Lost,
         MemberState::Joining | MemberState::Leaving => NodeStatus::Leaves,

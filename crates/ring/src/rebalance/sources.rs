@@ -119,6 +119,22 @@ impl<'a> CopyRules<'a> {
         }
     }
 
+    /// Whether a move makes a node a replica of some bucket, and may wait for its disk space. A
+    /// list that shrinks must not wait: its partition may have no quorum until it has.
+    pub fn receives<T: PartialEq>(
+        &self,
+        region: &str,
+        current: &[T],
+        next: &[T],
+        node: &T,
+    ) -> bool {
+        let gains = |layout: &Layout<'_>| {
+            let [was, is] = [current, next].map(|list| layout.prefix(region, list).contains(node));
+            is && !was
+        };
+        next.len() >= current.len() && self.layouts.iter().any(gains)
+    }
+
     /// Whether a move of a region's list can close although its absent nodes have not streamed.
     ///
     /// For each bucket, they must be replicas already, and the others must be a majority of both

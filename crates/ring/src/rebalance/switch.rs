@@ -1,8 +1,8 @@
 //! Chooses the partitions that switch to the layout of a [moving bucket].
 //!
 //! Moves of lists go first. A layout move takes what they leave of the limits, none starts during a
-//! rebuild, and one that would delay a rebuild or wait for an unreachable node is aborted. The
-//! partition then needs only its current replicas again.
+//! rebuild, and one that would delay a rebuild, wait for an unreachable node or overfill a disk is
+//! aborted. The partition then needs only its current replicas again.
 //!
 //! No partition switches while the target has [too few nodes](hold). A partition whose replicas are
 //! all marked as lost cannot be rebuilt where it is, so it switches without them.
@@ -45,9 +45,13 @@ pub(super) fn open(
     let can_open = |partition: &u32| {
         let nodes = switch.nodes(*partition);
         let has_room = |node: &NodeId| loads.get(node).is_none_or(|load| *load < limits.arriving);
+        let has_space = |node: NodeId| {
+            let load = loads.get(&node).copied().unwrap_or(0);
+            !missing.fills_up(node) && missing.room(node).is_none_or(|r| load < r.moves_max())
+        };
         let can_open = nodes.iter().all(has_room)
             && switch.is_filled(*partition, &lengths)
-            && switch.has_space(*partition, missing)
+            && switch.receivers(*partition).all(has_space)
             && switch.can_finish(*partition, |node| missing.is_silent(node))
             && !switch.awaits_rebuild(*partition, missing);
         for node in nodes.into_iter().filter(|_| can_open) {
@@ -70,7 +74,9 @@ pub(super) fn must_yield(view: &View, partition: u32, missing: Missing<'_>) -> b
     // Beside a node that has long been down, a recovering or silent one may not return soon either.
     let has_lost = switch.nodes(partition).iter().any(|n| missing.is_lost(*n));
     let is_down = |node| missing.is_lost(node) || has_lost && missing.is_silent(node);
-    switch.awaits_rebuild(partition, missing) || !switch.can_finish(partition, is_down)
+    switch.awaits_rebuild(partition, missing)
+        || !switch.can_finish(partition, is_down)
+        || (switch.receivers(partition)).any(|node| missing.is_exhausted(node))
 }
 
 /// The current and next replicas of the moving bucket in a partition that has yet to switch.
@@ -143,11 +149,11 @@ impl<'a> Switch<'a> {
         !lengths.is_empty() && lengths.iter().all(is_filled)
     }
 
-    fn has_space(&self, partition: u32, missing: Missing<'_>) -> bool {
+    /// The next replicas that are not current ones.
+    fn receivers(&self, partition: u32) -> impl Iterator<Item = NodeId> {
         let current = self.replicas(self.from, partition);
-        let next = self.replicas(self.to, partition);
-        next.iter()
-            .all(|node| current.contains(node) || !missing.fills_up(*node))
+        let next = self.replicas(self.to, partition).into_iter();
+        next.filter(move |node| !current.contains(node))
     }
 
     /// Whether all next replicas stay and answer, and can read a majority of each region.

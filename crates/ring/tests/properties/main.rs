@@ -6,4 +6,5 @@ mod planner;
 mod rebalance;
 mod reconcile;
 mod scale;
+mod space;
 mod support;

@@ -214,6 +214,7 @@ impl Cluster {
                 silent: &silent,
                 absent: &silent,
                 filling: self.filling.as_slice(),
+                tight: &[],
             };
             let done = (&done[..], &handed[..]);
             let record = reconcile::follow(&self.view, change, done, missing, LIMITS)?;

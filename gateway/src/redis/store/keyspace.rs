@@ -10,26 +10,36 @@ use annulet_redis::cursor::Cursor;
 use annulet_redis::operation::Operation;
 use annulet_redis::pattern::Pattern;
 use bytes::Bytes;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use tokio::sync::{Mutex, SetOnce};
 
-/// Records that a connection's client has closed it.
+/// Records that a connection's client, whose address it has, has closed it.
 #[derive(Clone, Default)]
-pub(in crate::redis) struct Departure(Arc<SetOnce<()>>);
+pub(in crate::redis) struct Departure(Arc<(SetOnce<()>, Option<SocketAddr>)>);
 
 impl Departure {
+    pub(in crate::redis) fn of(peer: SocketAddr) -> Self {
+        Self(Arc::new((SetOnce::new(), Some(peer))))
+    }
+
+    /// One that is never recorded.
+    pub(super) fn never(&self) -> Self {
+        self.0.1.map(Self::of).unwrap_or_default()
+    }
+
     pub(in crate::redis) fn record(&self) {
-        self.0.set(()).ok();
+        self.0.0.set(()).ok();
     }
 
     /// Runs work that writes nothing, unless the client leaves first. A client that has only
     /// finished sending looks the same, so there is a grace period.
     async fn cancelling<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         let departed = async {
-            self.0.wait().await;
+            self.0.0.wait().await;
             tokio::time::sleep(DEPARTURE_GRACE).await;
         };
         tokio::select! {
@@ -114,6 +124,9 @@ impl Target<'_> {
         }
         let _admitted = self.store.reads.admit_listing(bucket).await?;
         let number = flushes.started.fetch_add(1, SeqCst) + 1;
+        let from = self.departure.0.1.map(tracing::field::display);
+        let name = bucket.name();
+        tracing::info!(target: "annulet::audit", bucket = name, from, "flushing a Redis database");
         let deleted = bucket.clear().await?;
         *last_completed = number;
         Ok(deleted)

@@ -15,7 +15,7 @@ use annulet_ring::placement::replicas::{current_lists, next_lists};
 use annulet_ring::rebalance::controller::{
     Controller, Effect, Findings, Look, QUESTION_MS, limits,
 };
-use annulet_ring::rebalance::reconcile::{self, Missing};
+use annulet_ring::rebalance::reconcile;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -209,12 +209,7 @@ impl Rebuild {
         }
         self.plans += 1;
         let found = &input.1;
-        let missing = Missing {
-            lost: &found.lost,
-            silent: &found.silent,
-            absent: &found.silent,
-            filling: &found.filling,
-        };
+        let missing = found.missing(&found.silent);
         let over = (&found.done[..], &found.handed[..]);
         let record = reconcile::follow(
             &self.view,

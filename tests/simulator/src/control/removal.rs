@@ -151,7 +151,8 @@ impl Run {
         }
         let (view, reported) = self.as_reported(at, &summary);
         let remover = &mut controller.remover;
-        let decision = remover.decide(&view, &self.world.overlay, &reported, clock_ms);
+        let disks = Default::default();
+        let decision = remover.decide(&view, &self.world.overlay, &reported, &disks, clock_ms);
         let holds = decision.held.iter().map(|(_, hold)| hold.as_str());
         self.seen.extend(holds);
         controller.held = decision.held;
@@ -182,7 +183,7 @@ impl Run {
             lost: &silent,
             silent: &silent,
             absent: &silent,
-            filling: &[],
+            ..Missing::default()
         };
         let done: Vec<_> = view.table.joint.iter().map(|one| one.partition).collect();
         let over = (&done[..], &reconcile::emptied(view)[..]);

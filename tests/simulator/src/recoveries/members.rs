@@ -79,7 +79,7 @@ impl World {
             lost: &absent,
             silent: &absent,
             absent: &absent,
-            filling: &[],
+            ..Missing::default()
         };
         reconcile::follow(view, change, (&done, &handed), missing, LIMITS).unwrap_or(None)
     }

@@ -575,6 +575,11 @@ impl Coverage {
         self.missing_of(pairs(REQUIRED_OF_MEMBERS))
     }
 
+    /// The missing events of runs with sized disks.
+    pub fn missing_of_space(&self) -> Vec<String> {
+        self.missing_of(pairs(&[("space", &["no_room", "aborted"])]))
+    }
+
     /// The missing events of runs with batches.
     pub fn missing_of_batches(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_BATCHES))

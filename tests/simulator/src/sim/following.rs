@@ -78,12 +78,10 @@ impl World {
 
     fn planned(&mut self, view: &View, change: ChangeId, found: Findings) -> Option<EpochRecord> {
         let absent = self.absent(view);
-        let missing = Missing {
-            lost: &found.lost,
-            silent: &found.silent,
-            absent: &absent,
-            filling: &found.filling,
-        };
+        let missing = found.missing(&absent);
+        if found.tight.iter().any(|(_, room)| room.moves_max() == 0) {
+            self.coverage.hit("space", "no_room");
+        }
         let moves = self.operator.members.moves;
         let limits = Limits {
             total: 2 * moves,
@@ -93,7 +91,7 @@ impl World {
         let done = if self.options.fault.closes_early() {
             self.copied(view)
         } else {
-            found.done
+            found.done.clone()
         };
         let over = (&done[..], &found.handed[..]);
         let record = if self.may_cut(view) && self.operator.rng.random_bool(0.1) {
@@ -162,6 +160,7 @@ impl World {
 
     pub(crate) fn record_lists(&mut self, view: &View, record: &EpochRecord) {
         self.record_bucket_moves(view, record);
+        self.record_space(view, record);
         let mut closing = Vec::new();
         for change in &record.lists {
             let name = match change {

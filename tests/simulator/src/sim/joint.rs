@@ -186,6 +186,7 @@ impl World {
             partitions: at.view.table.partitions,
             hands_over: false,
             fills_up: false,
+            disk: self.disk_of(self.server_of(id)),
             recovers: at.marks.loss().is_some(),
             cleanup: self.cleanup_of(self.server_of(id)),
         }

@@ -297,6 +297,7 @@ impl World {
     pub(crate) fn members_turn(&mut self) {
         let delay_us = self.operator.rng.random_range(TURN_US);
         self.schedule(delay_us, Event::MembersTurn);
+        self.size_disks();
         if self.scenario.decides_views {
             return self.run_controllers();
         }

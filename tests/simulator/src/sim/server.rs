@@ -84,6 +84,8 @@ pub(crate) struct Server {
     pub(crate) started_ms: u64,
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
+    /// The size of its disk, if that is limited.
+    pub(crate) disk_bytes: Option<u64>,
     pub(crate) full_quotas: Vec<FullQuota>,
     pub(crate) background: Background,
     /// Ranges that it has gained in its view and still has to clear.
@@ -172,6 +174,7 @@ impl Server {
             started_ms: 0,
             clock_trusted: true,
             disk_full: false,
+            disk_bytes: None,
             full_quotas: Vec::new(),
             background: Background::new(0, fault),
             unready: Vec::new(),

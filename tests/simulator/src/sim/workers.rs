@@ -194,6 +194,7 @@ impl World {
         let over_ms = self.settling.over_ms.filter(|_| kind == Kind::AntiEntropy);
         let latest_ms = over_ms.map_or(u64::MAX, |ms| ms - SKEW_MS);
         let now_ms = self.server_ms(server).min(latest_ms);
+        let space = self.disk_of(server);
         let mut workers = std::mem::take(&mut self.servers[server].background.workers);
         let at = &self.servers[server];
         let node = Node {
@@ -208,7 +209,8 @@ impl World {
             shared: &at.background.shared,
             settings: &at.background.settings,
             disk: [DiskState::Ok, DiskState::Full][usize::from(at.disk_full)],
-            takes_copies: true,
+            takes_copies: space.is_none_or(|space| space.can_catch_up()),
+            takes_moves: space.is_none_or(|space| space.headroom_bytes() > 0),
             has_clients: !self.quiet,
             random: self.rng.random(),
         };

@@ -22,6 +22,38 @@ fn members_that_come_and_go_lose_nothing() {
 }
 
 #[test]
+fn rebalances_resume_once_full_disks_are_enlarged() {
+    let seeds = Seeds {
+        test: "elastic::rebalances_resume_once_full_disks_are_enlarged",
+        options: Options {
+            sized_disks: true,
+            ..SEEDS.options
+        },
+        count: 200,
+        covered: 40,
+        missing: Coverage::missing_of_space,
+    };
+    seeds.run();
+}
+
+#[test]
+fn bucket_moves_resume_once_full_disks_are_enlarged() {
+    let seeds = Seeds {
+        test: "elastic::bucket_moves_resume_once_full_disks_are_enlarged",
+        options: Options {
+            sized_disks: true,
+            repair: true,
+            bucket_moves: true,
+            ..SEEDS.options
+        },
+        count: 40,
+        covered: 8,
+        missing: |_| Vec::new(),
+    };
+    seeds.run();
+}
+
+#[test]
 fn put_keeps_its_order_despite_a_concurrent_touch_by_its_client() {
     let violation = run(108_298_320, SEEDS.options).err();
     assert_eq!(violation.map(|violation| violation.oracle), None);

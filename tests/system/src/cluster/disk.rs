@@ -1,5 +1,6 @@
 //! Small disks: a fixed-size tmpfs, mounted on a node's data directory.
 
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -21,6 +22,21 @@ impl Disk {
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(at))?;
         Ok(Self { at: at.to_owned() })
+    }
+
+    /// Takes all but `bytes` of the free space with one file, and returns the file's path.
+    pub fn leave_free(&self, bytes: u64) -> PathBuf {
+        let path = self.at.join("other-data");
+        let file = std::fs::File::create(&path).expect("makes a file");
+        let length = self.free_bytes() - bytes;
+        fallocate(&file, FallocateFlags::empty(), 0, length).expect("allocates");
+        path
+    }
+
+    /// The bytes that can still be written.
+    pub fn free_bytes(&self) -> u64 {
+        let found = statvfs(&self.at).expect("measures the disk");
+        found.f_bavail * found.f_frsize
     }
 
     /// Fills the disk completely with one file, and returns the file's path.

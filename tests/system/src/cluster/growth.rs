@@ -1,7 +1,7 @@
 //! Growing clusters: one node bootstraps, and others join.
 
 use super::node::Node;
-use super::{Cluster, Options, Place, annulet, reserve_port};
+use super::{CLUSTER, Cluster, Options, Place, annulet, reserve_port};
 use ::annulet::NodeId;
 
 impl Cluster {
@@ -21,6 +21,37 @@ impl Cluster {
         cluster.joining = options;
         cluster.restart(0).await;
         cluster
+    }
+
+    /// Starts a node of another cluster, which has a higher epoch and serves anyone. Its `ca.pem`
+    /// has the CAs of both clusters.
+    pub async fn start_foreign(&self) -> Self {
+        const OTHER: &str = "ffffffffffffffffffffffffffffffff";
+        let mut foreign = Self::prepared(Options {
+            settings: "open_data = true".into(),
+            ..Options::servers(1)
+        });
+        let certs = foreign.directory().join("certs");
+        std::fs::remove_dir_all(&certs).expect("removes the certificates");
+        let dir = certs.to_str().expect("a UTF-8 path");
+        annulet(&["cert", "ca", "--dir", dir, "--cluster", OTHER]);
+        annulet(&[
+            "cert",
+            "peer",
+            "node-0",
+            "--dir",
+            dir,
+            "--host",
+            "127.0.0.1",
+        ]);
+        let read = |path| std::fs::read_to_string(path).expect("reads a file");
+        let both = read(certs.join("ca.pem")) + &read(self.profile().ca);
+        std::fs::write(certs.join("ca.pem"), both).expect("writes a file");
+        foreign.write_cluster_file(1_000_000, "");
+        let file = foreign.directory().join("cluster.toml");
+        std::fs::write(&file, read(file.clone()).replace(CLUSTER, OTHER)).expect("writes a file");
+        foreign.restart(0).await;
+        foreign
     }
 
     /// Starts a node with this capacity in its own zone, and joins it through node `by`. The new

@@ -11,13 +11,15 @@
 //! - [`upgraded`]: raw frames on an upgraded connection
 //! - [`machine`]: memory and descriptors of processes; [`standstill`]: machine stalls
 //! - [`root`]: skipping the tests that need root
-//! - [`probe`]: a node under hostile load
+//! - [`probe`]: a node under hostile load; [`dns`]: nodes with host names
 
 pub mod calls;
 pub mod checks;
 pub mod counting;
 #[cfg(target_os = "linux")]
 pub mod disk;
+#[cfg(target_os = "linux")]
+pub mod dns;
 pub mod frames;
 mod growth;
 pub mod load;
@@ -95,6 +97,8 @@ pub struct Cluster {
     directory: TempDir,
     /// The options for nodes that join later.
     joining: Options,
+    /// Additional environment variables of [`Cluster::cli`].
+    cli_environment: Vec<(&'static str, PathBuf)>,
 }
 
 /// The id of every test cluster.
@@ -168,6 +172,7 @@ impl Cluster {
             nodes,
             directory,
             joining: Options::default(),
+            cli_environment: Vec::new(),
         };
         let certs = cluster.directory().join("certs");
         let certs = certs.to_str().expect("a UTF-8 path");
@@ -279,6 +284,30 @@ impl Cluster {
             output.status.code(),
             String::from_utf8_lossy(&output.stdout).into(),
         )
+    }
+
+    /// Runs the CLI with the `admin` role in the cluster's directory. Returns its exit code, and
+    /// its output followed by its messages.
+    pub fn cli(&self, command: &str) -> (Option<i32>, String) {
+        let profile = self.directory().join("boss.toml");
+        self.admin_profile().save(&profile).expect("writes a file");
+        let output = Command::new(binary())
+            .args(command.split(' '))
+            .env("ANNULET_PROFILE", profile)
+            .envs(self.cli_environment.clone())
+            .current_dir(self.directory())
+            .stdin(Stdio::null())
+            .output();
+        let output = output.expect("runs the CLI");
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8_lossy(&text).into())
+    }
+
+    /// Like [`Cluster::cli`], for a command that must succeed.
+    pub fn run(&self, command: &str) -> String {
+        let (code, text) = self.cli(command);
+        assert_eq!(code, Some(0), "annulet {command}: {text}");
+        text
     }
 
     /// A profile with the `admin` role.

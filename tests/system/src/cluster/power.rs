@@ -23,18 +23,24 @@ pub enum Cut {
 impl Cluster {
     /// Simulates the disks of the nodes that start from now on.
     pub fn simulate_disks(&mut self) {
-        let source = self.directory().join("power.c");
-        let library = self.directory().join("power.so");
-        fs::write(&source, include_str!("power.c")).expect("writes a file");
-        let mut cc = Command::new("cc");
-        cc.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
-        let compiled = cc.arg(&library).arg(source).status();
-        assert!(compiled.expect("runs cc").success());
+        let library = self.compile("power", include_str!("power.c"));
         for node in 0..self.nodes.len() {
             let state = self.disk_state(node, "");
             self.nodes[node].environment =
                 vec![("LD_PRELOAD", library.clone()), ("DISK_STATE", state)];
         }
+    }
+
+    /// Compiles a library for `LD_PRELOAD`, and returns its path.
+    pub(super) fn compile(&self, name: &str, code: &str) -> PathBuf {
+        let source = self.directory().join(format!("{name}.c"));
+        let library = source.with_extension("so");
+        fs::write(&source, code).expect("writes a file");
+        let mut cc = Command::new("cc");
+        cc.args(["-shared", "-fPIC", "-Wall", "-Werror", "-o"]);
+        let compiled = cc.arg(&library).arg(source).status();
+        assert!(compiled.expect("runs cc").success());
+        library
     }
 
     /// Blocks a node's syncs.

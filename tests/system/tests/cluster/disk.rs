@@ -1,5 +1,7 @@
 //! Nodes with full disks reject new data, keep serving reads and deletes, and lose nothing.
 
+mod maintenance;
+
 use crate::size_limit::expiring;
 use annulet::admin::BucketSpec;
 use annulet::{Bucket, Client, ErrorKind, Level, Mode, Ttl};

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod access;
+mod audit;
 mod auto_remove;
 mod bucket_moves;
 mod buckets;
@@ -12,6 +13,8 @@ mod connecting;
 mod corruption;
 #[cfg(target_os = "linux")]
 mod disk;
+#[cfg(target_os = "linux")]
+mod dns;
 mod example;
 mod gathered;
 mod gossip;
@@ -34,6 +37,7 @@ mod promises;
 mod purge;
 mod quarantine;
 mod recover;
+mod rediscovery;
 #[cfg(target_os = "linux")]
 mod regions;
 mod relay;

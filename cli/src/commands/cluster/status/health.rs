@@ -16,6 +16,9 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "slow_sync_ms": health.slow_sync_ms,
         "forwarding_lag_ms": health.forwarding_lag_ms,
         "certificate_expires_at_ms": health.certificate_expires_at_ms,
+        "disk_free_bytes": health.disk.map(|disk| disk.free_bytes),
+        "disk_total_bytes": health.disk.map(|disk| disk.total_bytes),
+        "lost_peers": health.lost_peers.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }
 

@@ -2,10 +2,11 @@
 
 use super::blocked::Blocked;
 use super::unavailable::Unavailable;
-use super::{Lacking, corrupt, health, repair, under_replicated, unreadable, waits_for};
+use super::{Lacking, corrupt, health, listed, repair, under_replicated, unreadable, waits_for};
+use crate::commands::space::{self, Outlook};
 use crate::failure::Failure;
 use annulet::Client;
-use annulet::admin::{MemberStatus, Progress, RepairStatus, View};
+use annulet::admin::{MemberStatus, NodeId, Progress, RepairStatus, View};
 
 pub(crate) use health::quarantined_hints;
 
@@ -36,8 +37,31 @@ pub(crate) fn warnings(
     lines.extend(repair::problems(view, repairs));
     lines.extend(waits_for(view, progress));
     lines.extend(under_replicated(view).iter().map(Lacking::text));
+    lines.extend(Outlook::of(view, members).lines(view));
+    lines.extend(broken_links(view, members));
     lines
 }
+
+/// One line for each of the first few nodes that cannot reach a peer which this client can.
+pub(crate) fn broken_links(view: &View, members: &[MemberStatus]) -> Vec<String> {
+    let up = members.iter().filter(|member| member.report.is_some());
+    let up: std::collections::BTreeSet<NodeId> = up.map(|member| member.id).collect();
+    let lines = members.iter().filter_map(|member| {
+        let lost = member.health.as_ref()?.lost_peers.iter();
+        let lost = lost.filter(|peer| up.contains(peer));
+        let lost: Vec<_> = lost.map(|peer| space::address(view, *peer)).collect();
+        (!lost.is_empty()).then(|| {
+            format!(
+                "{} cannot reach {}: check DNS and the network between them; its log has the error",
+                member.address,
+                listed(&lost)
+            )
+        })
+    });
+    lines.take(LINKS_LISTED).collect()
+}
+
+const LINKS_LISTED: usize = 10;
 
 /// The problems of one node.
 pub(crate) fn of_node(member: &MemberStatus) -> Vec<String> {

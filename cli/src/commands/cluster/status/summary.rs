@@ -11,7 +11,9 @@ use crate::commands::cluster::plan;
 use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
-use annulet::admin::{BucketMoveStatus, ClusterSummary, MemberState, Problem, Progress, View};
+use annulet::admin::{
+    BucketMoveStatus, ClusterSummary, MemberState, NodeId, Problem, Progress, View,
+};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -44,6 +46,7 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
         has_outage: !unavailable.is_empty() || blocked.is_some(),
         is_degraded: !summary.unreachable.is_empty()
             || !summary.problems.is_empty()
+            || !cut_off(&summary).is_empty()
             || !under_replicated(&view).is_empty(),
     };
     let moves = BucketMoveStatus::all(&view, Some(&summary));
@@ -135,6 +138,11 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
         let nodes = named(view, &group.nodes, group.count);
         format!("{}: {nodes}", described(group.kind))
     }));
+    let cut_off = cut_off(summary);
+    if !cut_off.is_empty() {
+        let nodes = named(view, &cut_off, cut_off.len() as u64);
+        lines.push(format!("up, but out of contact with a neighbor: {nodes}"));
+    }
     if !progress.is_still() {
         let copies = counted(progress.replicas_left as u64, "partition replica");
         let rate = BinaryBytes(summary.copied_bytes_per_second);
@@ -144,6 +152,14 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
     lines.extend(plan::unused_now(view));
     lines.push("`annulet cluster status --all` asks and lists every node".into());
     lines
+}
+
+/// The nodes that have answered the survey, although a neighbor misses their heartbeats.
+fn cut_off(summary: &ClusterSummary) -> Vec<NodeId> {
+    let mut nodes: Vec<_> = summary.silences.iter().map(|one| one.node).collect();
+    nodes.dedup();
+    nodes.retain(|node| !summary.is_unreachable(*node));
+    nodes
 }
 
 fn described(problem: Problem) -> &'static str {
@@ -161,6 +177,9 @@ fn described(problem: Problem) -> &'static str {
         Problem::ForwardingLag => "behind with forwarding to another region",
         Problem::CertificateExpiry => "a certificate or CA that expires soon",
         Problem::SlowDisk => "slow disk (syncs take over a second)",
+        Problem::NoRoom => "too little disk space to receive partitions",
+        Problem::CannotRebuild => "no space on the other disks to rebuild",
+        Problem::PeerUnreachable => "cannot reach a running peer (check DNS and the network)",
         Problem::ExpiryDelayed => {
             "expired values fill a quota while safe time is behind (check the clocks, then run \
              `annulet cluster trust-clocks`)"
@@ -209,7 +228,7 @@ fn to_json(view: &View, summary: &ClusterSummary, progress: &Progress) -> Value 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet::admin::{NodeGroup, NodeId};
+    use annulet::admin::NodeGroup;
     use annulet_protocol::ids::ClusterId;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 

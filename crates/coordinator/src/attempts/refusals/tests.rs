@@ -11,7 +11,7 @@ use crate::{Coordinator, Error, ErrorKind, Outcome, Reason, Response, SendFailur
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::RefusalKind;
+use annulet_protocol::message::{Answer, RefusalKind, Written};
 use annulet_protocol::record::Origin;
 use annulet_protocol::register::{Change, Condition};
 use annulet_protocol::siblings::Write;
@@ -224,5 +224,31 @@ fn a_single_refusal_does_not_stop_the_retries_that_can_reach_a_quorum() {
         rig.answer(2, WRITTEN);
         rig.answer(3, WRITTEN);
         assert!(matches!(rig.done, Some(Ok(_))), "{:?}", rig.done);
+    }
+}
+
+#[test]
+fn a_full_disk_is_named_even_if_another_replica_is_down() {
+    for is_killed in [true, false] {
+        let mut core = core_of(view(1));
+        let machine = put(&mut core, Level::Quorum);
+        let mut rig = Rig::new(core, machine);
+        let mut answered = 0;
+        while rig.done.is_none() {
+            let Some(send) = rig.sent.get(answered) else {
+                rig.pass(1);
+                continue;
+            };
+            answered += 1;
+            let response = match send.node.0 {
+                1 => Ok(refusal(RefusalKind::Full)),
+                2 => Ok(Answer::Written(Written { superseded: None })),
+                _ if is_killed => Err(not_sent()),
+                _ => continue,
+            };
+            rig.respond_to(send.node.0, send.attempt, 1, response);
+        }
+        let error = rig.done.and_then(Result::err).expect("a failure");
+        assert_eq!(error.reason(), Some(Reason::NodeFull), "{error}");
     }
 }

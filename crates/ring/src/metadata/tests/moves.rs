@@ -176,6 +176,7 @@ fn layout_moves_yield_to_a_rebuild() {
         silent: &dead,
         absent: &dead,
         filling: &[],
+        tight: &[],
     };
     let view = reconciled(&midway, false, missing).unwrap();
     assert!((0..PARTITIONS).all(|partition| view.switching(partition).is_none()));
@@ -233,7 +234,8 @@ fn plan_counts_the_bytes_that_each_region_receives() {
             replicas,
             regions,
         };
-        BucketMovePlan::of(&view, &view.buckets[0], &target, Some(100), &zones)
+        let disks = Default::default();
+        BucketMovePlan::of(&view, &view.buckets[0], &target, Some(100), &zones, &disks)
     };
     let grown = plan(5, "eu");
     assert_eq!((grown.copied_bytes, grown.wan_bytes), (200, 0));
@@ -315,6 +317,7 @@ fn layout_move_frees_its_slot_if_a_recovering_source_waits_for_a_dead_one() {
         silent: &[NodeId(1), NodeId(2)],
         absent: &[NodeId(1)],
         filling: &[],
+        tight: &[],
     };
     let view = reconciled(&midway, false, missing).unwrap();
     assert!((0..PARTITIONS).any(|partition| is_affected(&midway, partition)));

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use super::{Candidate, NONE, Node, PlanError, Region, RegionPlan, TableSpec};
-use super::{build_region, check, quota, regions_of};
+use super::{build_region, quota, regions_of, staying};
 
 mod exchange;
 mod fixup;
@@ -52,11 +52,7 @@ pub fn rebalance(
     members: &[Option<Candidate>],
     spec: &TableSpec,
 ) -> Result<Vec<RegionPlan>, PlanError> {
-    let staying = (0u32..).zip(members);
-    let staying: Vec<_> = staying
-        .filter_map(|(member, candidate)| Some((member, candidate.as_ref()?)))
-        .collect();
-    check(staying.iter().map(|(_, candidate)| *candidate), spec)?;
+    let staying = staying(members, spec)?;
     let present: BTreeMap<&str, &Present> = present
         .iter()
         .map(|lists| (lists.region.as_str(), lists))

@@ -14,6 +14,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::space::{self, Intake, Room};
 use super::{NONE, Present, RegionPlan};
 use crate::rebalance::sources::{CopyRules, Sources};
 
@@ -62,23 +63,49 @@ pub enum NodeStatus {
     LossAccepted,
     /// It should hold its share, and is unreachable but may return.
     Down,
-    /// It should hold its share, and is short of disk space.
+    /// It should hold its share, and its disk is filling up.
     Filling,
+    /// It should hold its share, and its disk limits the moves to it.
+    Tight {
+        /// What it can still receive.
+        room: Room,
+        /// Whether it is `Filling` too.
+        is_filling: bool,
+    },
 }
 
 impl NodeStatus {
     pub(crate) fn answers(self) -> bool {
         match self {
-            Self::Stays | Self::Leaves | Self::Filling => true,
+            Self::Stays | Self::Leaves | Self::Filling | Self::Tight { .. } => true,
             Self::Lost | Self::LossAccepted | Self::Down => false,
         }
     }
 
     fn is_to_own(self) -> bool {
         match self {
-            Self::Stays | Self::Down | Self::Filling => true,
+            Self::Stays | Self::Down | Self::Filling | Self::Tight { .. } => true,
             Self::Leaves | Self::Lost | Self::LossAccepted => false,
         }
+    }
+
+    /// What it can still receive, if its disk limits that.
+    pub(crate) fn room(self) -> Option<Room> {
+        match self {
+            Self::Tight { room, .. } => Some(room),
+            _ => None,
+        }
+    }
+
+    fn is_filling(self) -> bool {
+        matches!(
+            self,
+            Self::Filling
+                | Self::Tight {
+                    is_filling: true,
+                    ..
+                }
+        )
     }
 
     /// Whether moves must not wait for it.
@@ -135,7 +162,7 @@ impl Present {
 enum Prospect {
     /// As soon as its data is streamed.
     Open,
-    /// When a lost replica returns, or its loss is accepted.
+    /// When a lost replica returns or its loss is accepted, or a replica has space to catch up.
     Blocked,
     /// When a node is back or has disk space again, or another region has replaced a lost one.
     Waits,
@@ -144,7 +171,7 @@ enum Prospect {
 /// How urgent a move is, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// The list is too short.
+    /// The list is too short, or the planned replacement of a lost replica has no room.
     Lacks,
     /// A replica is lost.
     Rebuilds,
@@ -163,8 +190,9 @@ enum Urgency {
 /// Lost nodes leave the lists before any other change, because every next replica must confirm that
 /// it has its data. A move does not start if its target is unreachable, if it needs a node that is
 /// down but may return, if it would leave the reachable nodes without a quorum, or if it moves an
-/// existing replica to a disk that is filling up. A partition with data that only a lost node held
-/// moves last, for the sake of its other buckets, and then does not count towards the limits.
+/// existing replica to a disk that is filling up, or any replica to one without [room](Room). A
+/// partition with data that only a lost node held moves last, for the sake of its other buckets,
+/// and then does not count towards the limits.
 ///
 /// `zone` must cover every member, including those that will hold no replicas.
 pub fn moves<Z: PartialEq>(
@@ -192,24 +220,9 @@ pub fn moves<Z: PartialEq>(
                 continue;
             }
             budget.differ(have, want);
-            if busy.contains(&partition) {
-                continue;
+            if !busy.contains(&partition) {
+                candidates.push(situation.candidate(plan, partition, have, &zone));
             }
-            let one = Move {
-                region: plan.region.clone(),
-                partition,
-                next: step(have, want, &status, &zone),
-            };
-            let answers = |node: &u32| status(*node).answers();
-            let is_allowed = arrivals(have, &one.next).all(answers)
-                && keeps_quorums(have, &one.next, &status)
-                && !moves_to_filling_disk(have, &one.next, &status);
-            let prospect = if is_allowed {
-                situation.prospect(&one)
-            } else {
-                Prospect::Waits
-            };
-            candidates.push((prospect, urgency(have, want, &status), have, one));
         }
     }
     let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
@@ -231,8 +244,9 @@ pub fn moves<Z: PartialEq>(
         }
     }
     let has_room = under_way.len() < limits.total.min(Limits::TOTAL_BASE);
-    drop_blocked(&mut candidates, has_room);
     candidates.sort_by_key(|(prospect, urgency, ..)| (*prospect, *urgency));
+    situation.limit_intake(&mut candidates, under_way);
+    drop_blocked(&mut candidates, has_room);
     situation.record(&mut budget, under_way);
     let mut chosen = budget.choose(&candidates, true);
     if budget.total == 0 {
@@ -289,12 +303,69 @@ struct Situation<'a, S> {
 }
 
 impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
+    /// The next move of a list that differs from the plan.
+    fn candidate<'l, Z: PartialEq>(
+        &self,
+        plan: &RegionPlan,
+        partition: u32,
+        have: &'l [u32],
+        zone: &impl Fn(u32) -> Z,
+    ) -> CandidateMove<'l> {
+        let status = self.status;
+        let want = plan.list(partition);
+        let mut one = Move {
+            region: plan.region.clone(),
+            partition,
+            next: step(have, want, status, zone),
+        };
+        let urgency = if space::redirect(&mut one, have, plan, self.rules, status, zone) {
+            Urgency::Lacks
+        } else {
+            urgency(have, want, status)
+        };
+        let answers = |node: &u32| status(*node).answers();
+        let is_allowed = arrivals(have, &one.next).all(answers)
+            && keeps_quorums(have, &one.next, status)
+            && !moves_to_filling_disk(have, &one.next, status);
+        let prospect = if is_allowed {
+            self.prospect(&one)
+        } else {
+            Prospect::Waits
+        };
+        (prospect, urgency, have, one)
+    }
+
+    /// Makes the candidates wait for which a receiver has no room, after the earlier ones.
+    fn limit_intake(&self, candidates: &mut [CandidateMove<'_>], under_way: &[Move]) {
+        let receivers = |one: &Move| -> Vec<u32> {
+            let is_limited = |node: &u32| {
+                (self.status)(*node).room().is_some()
+                    && (self.rules).receives(&one.region, self.current(one), &one.next, node)
+            };
+            one.next.iter().copied().filter(is_limited).collect()
+        };
+        let mut intake = Intake::default();
+        for one in under_way {
+            intake.count(&receivers(one));
+        }
+        for (prospect, _, _, one) in candidates {
+            if *prospect != Prospect::Waits && !intake.admit(&receivers(one), self.status) {
+                *prospect = Prospect::Waits;
+            }
+        }
+    }
+
+    /// The list that a move changes.
+    fn current(&self, one: &Move) -> &[u32] {
+        let lists = self.present.iter().find(|lists| lists.region == one.region);
+        lists.map_or(&[], |lists| lists.list(one.partition))
+    }
+
     /// Accounts for the moves in progress. Blocked ones use no budget, so that they do not starve
     /// others.
     fn record(&self, budget: &mut Budget, under_way: &[Move]) {
         for one in under_way {
-            let lists = self.present.iter().find(|lists| lists.region == one.region);
-            let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
+            let have = self.current(one);
             match self.prospect(one) {
                 Prospect::Open => budget.spend(have, &one.next),
                 Prospect::Blocked | Prospect::Waits => budget.expect(have, &one.next),
@@ -307,14 +378,14 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let lists = self.present.iter();
         let lists = lists.map(|lists| (lists.region.as_str(), lists.list(one.partition)));
         let lists: Vec<_> = lists.collect();
-        let own = lists.iter().find(|(region, _)| *region == one.region);
-        let own = own.map_or(&[][..], |(_, list)| *list);
+        let own = self.current(one);
         let rules = self.rules.at(one.partition);
         let sources = rules.sources(&one.region, own.len(), one.next.len());
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
         let is_down = |replica: &u32| (self.status)(*replica) == NodeStatus::Down;
         let is_lost = |replica: &u32| (self.status)(*replica) == NodeStatus::Lost;
+        let is_stalled = |replica: &u32| (self.status)(*replica).room() == Some(Room::Stalled);
         let can_copy = |stands: fn(NodeStatus) -> bool| {
             let has = |replica| stands((self.status)(replica));
             let is_loss_accepted = |replica| (self.status)(replica) == NodeStatus::LossAccepted;
@@ -330,7 +401,10 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
             || !copies && can_copy(|status| !status.is_lost())
         {
             Prospect::Waits
-        } else if !copies || one.next.iter().any(is_lost) && !skips_lost() {
+        } else if !copies
+            || one.next.iter().any(is_lost) && !skips_lost()
+            || one.next.iter().any(is_stalled)
+        {
             Prospect::Blocked
         } else {
             Prospect::Open
@@ -354,7 +428,7 @@ fn keeps_quorums(have: &[u32], next: &[u32], status: &impl Fn(u32) -> NodeStatus
 /// still replace a lost replica or lengthen a list, because under-replication is worse than low
 /// disk space.
 fn moves_to_filling_disk(have: &[u32], next: &[u32], status: &impl Fn(u32) -> NodeStatus) -> bool {
-    let fills_up = |node: &u32| status(*node) == NodeStatus::Filling;
+    let fills_up = |node: &u32| status(*node).is_filling();
     let has = |node: &u32| !status(*node).is_lost();
     arrivals(have, next).any(fills_up) && arrivals(next, have).any(has)
 }

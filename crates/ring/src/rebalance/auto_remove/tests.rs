@@ -85,7 +85,7 @@ impl Cluster {
         self.now_ms += interval_ms(AFTER_MS);
         let overlay = Overlay::new(self.view.members.ids());
         let remover = &mut self.remover;
-        remover.decide(&self.view, &overlay, summary, self.now_ms)
+        remover.decide(&self.view, &overlay, summary, &Disks::new(), self.now_ms)
     }
 
     /// The decision after the surveys of one delay.
@@ -242,7 +242,7 @@ fn three_zones_are_enough_for_five_replicas() {
 fn the_rest_needs_the_space_for_all_nodes_that_leave() {
     // With three zones, the two other nodes of the zone take the data.
     let mut cluster = Cluster::new(12, 3);
-    cluster.spare_bytes = 50;
+    cluster.spare_bytes = 49;
     let both = [(1, Hold::NoSpace), (4, Hold::NoSpace)];
     check(&cluster.wait(&[1, 4]), &[], &both);
     cluster.spare_bytes = 51;
@@ -253,6 +253,31 @@ fn the_rest_needs_the_space_for_all_nodes_that_leave() {
     let mut cluster = Cluster::new(12, 4);
     cluster.spare_bytes = 21;
     check(&cluster.wait(&[1, 5]), &[1, 5], &[]);
+}
+
+#[test]
+fn free_space_that_a_node_cannot_use_does_not_count() {
+    // All three survivors need every partition, however much space one of them has.
+    let mut cluster = Cluster::new(8, 4);
+    for member in cluster.view.members.iter_mut().filter(|m| m.id.0 > 4) {
+        member.state = MemberState::Leaving;
+    }
+    let disk = |free_bytes| {
+        let mut disk = DiskSpace::new(100_000, free_bytes, 0, 100);
+        disk.stored_bytes = 100;
+        disk
+    };
+    let disks = (1..=8).map(|id| (NodeId(id), disk(if id == 2 { 10 } else { 90_000 })));
+    let mut disks: Disks = disks.collect();
+    let member = cluster.view.members[0].clone();
+    let decide = |disks: &Disks| {
+        let mut decision = Decision::default();
+        decision.remove_what_fits(&cluster.view, disks, vec![(&member, 1)]);
+        decision
+    };
+    check(&decide(&disks), &[], &[(1, Hold::NoSpace)]);
+    disks.insert(NodeId(2), disk(200));
+    check(&decide(&disks), &[1], &[]);
 }
 
 #[test]

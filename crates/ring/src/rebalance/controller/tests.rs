@@ -4,7 +4,6 @@ use super::*;
 use crate::cluster::Plan;
 use crate::metadata::{apply, propose_join, propose_member};
 use crate::placement::planner::Limits;
-use crate::rebalance::reconcile::Missing;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::members::{LeaveMember, MemberCommand};
@@ -119,12 +118,7 @@ fn look(
                 look.handle_answers(controller, answers, now_ms)
             }
             Effect::Plan(found) => {
-                let missing = Missing {
-                    lost: &found.lost,
-                    silent: &found.silent,
-                    absent: &[],
-                    filling: &found.filling,
-                };
+                let missing = found.missing(&[]);
                 let over = (&found.done[..], &found.handed[..]);
                 let record = reconcile::follow_uncut(view, change, over, missing, LIMITS);
                 look.handle_plan(record.unwrap())
@@ -343,7 +337,7 @@ fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
     let view = Arc::new(first(200));
     let down: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
-    controller.record(&down, &[], 0);
+    controller.record(&view, &down, &[], 0);
     assert_eq!(
         asked(&mut controller, &view, 1_000, 2_000),
         down[..RETRIED_MAX]
@@ -371,7 +365,7 @@ fn every_pass_polls_the_replicas_except_those_in_backoff() {
     let replicas = reconcile::awaited(&view, &view.table.joint[0], &[]);
     let (down, others) = replicas.split_first().unwrap();
     let mut controller = Controller::default();
-    controller.record(&[*down], &[], 0);
+    controller.record(&view, &[*down], &[], 0);
     controller.retry_at_ms = 10_000;
     for (now_ms, is_asked) in [(2_000, false), (9_999, false), (10_000, true)] {
         let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
@@ -459,7 +453,7 @@ fn filling_disks_are_polled_in_batches_and_planning_waits_for_space() {
     };
     let filling: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
-    controller.record(&filling, &says(&filling, true), 0);
+    controller.record(&view, &filling, &says(&filling, true), 0);
     controller.handle_end(&view, false, 0);
     let mut look = |now_ms, fills_up| {
         let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
@@ -514,7 +508,7 @@ fn converged_view_needs_no_further_pass() {
     let view = first(3);
     let rests = |view: &View, silent: &[NodeId]| {
         let mut controller = Controller::default();
-        controller.record(silent, &[], 0);
+        controller.record(&view, silent, &[], 0);
         assert_eq!(controller.handle_end(view, false, 0), EVERY_MS);
         assert!(
             !controller.is_done_with(&joined()),

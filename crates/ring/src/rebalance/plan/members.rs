@@ -10,22 +10,22 @@ use std::collections::BTreeSet;
 /// The view's members in order, followed by the joining nodes. The planner identifies nodes by
 /// their index in this list.
 #[derive(Debug)]
-pub(super) struct Candidates(pub(super) Vec<NodePlan>);
+pub(crate) struct Candidates(pub(crate) Vec<NodePlan>);
 
 /// One node before and after the changes.
 #[derive(Debug)]
-pub(super) struct NodePlan {
-    pub(super) holder: PlanNode,
-    pub(super) capacity_before: Option<u32>,
-    pub(super) zone_before: String,
+pub(crate) struct NodePlan {
+    pub(crate) holder: PlanNode,
+    pub(crate) capacity_before: Option<u32>,
+    pub(crate) zone_before: String,
     /// The node after the changes.
-    pub(super) then: Candidate,
-    pub(super) stays: bool,
+    pub(crate) then: Candidate,
+    pub(crate) stays: bool,
 }
 
 impl Candidates {
     /// The nodes of a view after these changes.
-    pub(super) fn after(view: &View, changes: &[RingChange]) -> Result<Self, RebalancePlanError> {
+    pub(crate) fn after(view: &View, changes: &[RingChange]) -> Result<Self, RebalancePlanError> {
         let mut nodes: Vec<_> = view.members.iter().map(NodePlan::of).collect();
         let mut seen = BTreeSet::new();
         let mut newcomers = 0;
@@ -62,7 +62,7 @@ impl Candidates {
     }
 
     /// Checks the rules for regions that the cluster would apply to these changes.
-    pub(super) fn check_regions(&self, view: &View) -> Result<(), String> {
+    pub(crate) fn check_regions(&self, view: &View) -> Result<(), String> {
         let mut joining = self.0.iter().filter(|one| one.id().is_none());
         joining.try_for_each(|one| regions::check_join(view, &one.then.region))?;
         let staying = self.0.iter().filter(|one| one.stays);
@@ -70,13 +70,13 @@ impl Candidates {
     }
 
     /// The number of nodes that will hold data in the largest region.
-    pub(super) fn staying(&self) -> usize {
+    pub(crate) fn staying(&self) -> usize {
         let staying = self.0.iter().filter(|one| one.stays);
         crate::placement::planner::largest_region(staying.map(|one| &*one.then.region))
     }
 
     /// The planner's input, in which a leaving node is `None`.
-    pub(super) fn to_plan(&self) -> Vec<Option<Candidate>> {
+    pub(crate) fn to_plan(&self) -> Vec<Option<Candidate>> {
         let then = |one: &NodePlan| one.stays.then(|| one.then.clone());
         self.0.iter().map(then).collect()
     }
@@ -135,7 +135,7 @@ impl NodePlan {
     }
 
     /// The node's id, if it is already a member.
-    pub(super) fn id(&self) -> Option<NodeId> {
+    pub(crate) fn id(&self) -> Option<NodeId> {
         match self.holder {
             PlanNode::Member(id) => Some(id),
             PlanNode::Newcomer(_) => None,

@@ -154,6 +154,7 @@ fn add_answers(seeds: &mut Seeds) {
         partitions: 8,
         hands_over,
         fills_up: false,
+        disk: None,
         recovers: false,
         cleanup: Default::default(),
     };

@@ -46,6 +46,7 @@ async fn every_route_admits_exactly_its_roles(frames: bool) {
         ("POST", "/v1/ops", ANY),
         ("GET", "/v1/frames", ANY),
         ("POST", "/v1/changes", ANY),
+        ("POST", "/v1/clearing", ANY),
         ("GET", "/v1/view", ANY),
         ("GET", "/v1/chain", ANY),
         ("GET", "/v1/hints", UNSCOPED),
