@@ -3,9 +3,9 @@
 use crate::bucket::Bucket;
 use crate::options::{ReadOptions, expires_at_ms, with_expiry};
 use annulet_coordinator::scan::part::{Found, Part};
-use annulet_coordinator::scan::{PageLimits, ScanDone, Scanned, token_range_after};
+use annulet_coordinator::scan::{self, PageLimits, ScanDone, Scanned, token_range_after};
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::record::Head;
@@ -148,6 +148,8 @@ pub struct ScanEntry {
     pub expires_at_ms: Option<u64>,
     /// The expiry time of each sibling. Empty if they all have the entry's.
     pub(crate) sibling_ends: Vec<Option<u64>>,
+    /// Identifies the writes of the live siblings. Empty outside a `siblings` bucket.
+    pub(crate) sibling_ids: Vec<u8>,
 }
 
 impl ScanEntry {
@@ -175,6 +177,17 @@ impl ScanEntry {
         with_expiry(&self.siblings, &self.sibling_ends, self.expires_at_ms)
     }
 
+    /// Identifies the writes that the entry holds, also in a keys-only scan. Unlike the version of
+    /// a `siblings` key, it does not change when the record is purged. For backups; not stable.
+    #[doc(hidden)]
+    pub fn revision(&self) -> &[u8] {
+        if self.sibling_ids.is_empty() {
+            self.version.as_bytes()
+        } else {
+            &self.sibling_ids
+        }
+    }
+
     fn of(key: Bytes, head: &Head, value: Option<Bytes>) -> Self {
         Self {
             key,
@@ -184,6 +197,7 @@ impl ScanEntry {
             version: head.version.to_string(),
             expires_at_ms: expires_at_ms(head),
             sibling_ends: Vec::new(),
+            sibling_ids: Vec::new(),
         }
     }
 
@@ -218,6 +232,8 @@ pub struct Scan {
     options: ScanOptions,
     /// Keys up to here are in `part` or have been returned. `None`: the whole bucket.
     position: Option<Bytes>,
+    /// No part that starts after this hash is read.
+    last_hash: KeyHash,
     /// The prefetches in flight, in order.
     ahead: VecDeque<Fetch>,
     /// The part that was read last.
@@ -270,11 +286,18 @@ impl Scan {
             bucket,
             options,
             position: Some(position),
+            last_hash: KeyHash(u64::MAX),
             ahead: VecDeque::new(),
             part: Part::default(),
             page: Vec::new(),
             page_bytes: 0,
         })
+    }
+
+    /// Ends the scan after the keys with this hash. For backups; not stable.
+    #[doc(hidden)]
+    pub fn end_at(&mut self, last_hash: u64) {
+        self.last_hash = KeyHash(last_hash);
     }
 
     /// Returns the next page, or `None` at the end.
@@ -449,6 +472,11 @@ impl Scan {
         let after = std::mem::replace(&mut self.position, done.cursor.clone());
         let after = after.unwrap_or_default();
         self.part = self.bucket.part(after, done, &self.options);
+        let is_past_end = |cursor: &Bytes| scan::position(cursor) > self.last_hash;
+        if self.position.as_ref().is_none_or(is_past_end) {
+            self.position = None;
+            self.part.end_at(self.last_hash);
+        }
         Ok(())
     }
 
@@ -468,6 +496,7 @@ impl Scan {
         while self.ahead.len() < RANGES_AT_ONCE
             && let Some(last) = self.ahead.back()
             && let Some(after) = token_range_after(&view, &last.after)
+            && scan::position(&after) <= self.last_hash
         {
             let fetch = self.begin(after);
             self.ahead.push_back(fetch);
@@ -586,7 +615,7 @@ mod tests {
     use crate::session::State;
     use crate::testing::Silent;
     use annulet_coordinator::testing::BUCKET;
-    use annulet_protocol::hash::{KeyHash, storage_key};
+    use annulet_protocol::hash::storage_key;
     use annulet_protocol::ids::OpId;
     use annulet_protocol::record::{Origin, Record, Version};
     use annulet_protocol::session::{Known, SESSION_KEYS_MAX};

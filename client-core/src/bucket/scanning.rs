@@ -96,7 +96,8 @@ impl Bucket {
     }
 
     /// Reads a key that a scan has found, if it still has a value.
-    pub(crate) async fn read_scanned(
+    #[doc(hidden)]
+    pub async fn read_scanned(
         &self,
         key: Bytes,
         options: &ReadOptions,
@@ -112,7 +113,7 @@ impl Bucket {
             match start.bucket().mode {
                 Mode::Siblings => {
                     let done = Box::pin(self.read_siblings(start, options, keys_only)).await?;
-                    Ok(siblings::scanned(key, done, keys_only))
+                    Ok(siblings::scanned(key, done, keys_only, self.judged_ms()))
                 }
                 Mode::Lww | Mode::Strong => {
                     let Read { value, live, .. } = self.run_read(start, options, keys_only).await?;
@@ -126,6 +127,7 @@ impl Bucket {
                         version: live.version,
                         expires_at_ms: live.expires_at_ms,
                         sibling_ends: Vec::new(),
+                        sibling_ids: Vec::new(),
                     }))
                 }
             }

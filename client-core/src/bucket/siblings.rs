@@ -15,6 +15,7 @@ use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::merges::Merge;
+use annulet_protocol::siblings::merges::lww_order;
 use annulet_protocol::siblings::{Sibling, Siblings, Write};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -336,8 +337,15 @@ pub(super) fn entry(done: SiblingsDone) -> Option<Entry> {
     })
 }
 
-pub(super) fn scanned(key: Bytes, done: SiblingsDone, keys_only: bool) -> Option<ScanEntry> {
+pub(super) fn scanned(
+    key: Bytes,
+    done: SiblingsDone,
+    keys_only: bool,
+    now_ms: u64,
+) -> Option<ScanEntry> {
     if keys_only {
+        let live = (done.record.iter()).filter(|one| !one.write.is_expired(now_ms));
+        let sibling_ids = ids(live);
         return done.live.then(|| ScanEntry {
             key,
             value: None,
@@ -346,8 +354,10 @@ pub(super) fn scanned(key: Bytes, done: SiblingsDone, keys_only: bool) -> Option
             version: version(&done.record),
             expires_at_ms: last_end(done.record.iter()),
             sibling_ends: Vec::new(),
+            sibling_ids,
         });
     }
+    let sibling_ids = ids(done.values.iter());
     let entry = entry(done)?;
     Some(ScanEntry {
         key,
@@ -357,7 +367,21 @@ pub(super) fn scanned(key: Bytes, done: SiblingsDone, keys_only: bool) -> Option
         version: entry.version,
         expires_at_ms: entry.expires_at_ms,
         sibling_ends: entry.sibling_ends,
+        sibling_ids,
     })
+}
+
+/// The operations and expiry times of siblings, in the order that decides which one is shown.
+fn ids<'a>(siblings: impl Iterator<Item = &'a Sibling>) -> Vec<u8> {
+    let mut siblings: Vec<_> = siblings.collect();
+    siblings.sort_by_key(|one| lww_order(one));
+    let mut ids = Vec::new();
+    for Sibling { write, .. } in siblings {
+        ids.extend(write.op.client.0);
+        ids.extend(write.op.sequence.to_be_bytes());
+        ids.extend(write.expires_at_ms.unwrap_or(0).to_be_bytes());
+    }
+    ids
 }
 
 fn version(record: &Siblings) -> String {
@@ -389,7 +413,7 @@ mod tests {
             merged: None,
             live: true,
         };
-        let entry = scanned("k".into(), done, false).expect("it has values");
+        let entry = scanned("k".into(), done, false, 0).expect("it has values");
         let reported: Vec<_> = entry.siblings_with_expiry().map(|(_, end)| end).collect();
         assert_eq!(reported, ends);
         assert_eq!(entry.expires_at_ms, None, "one sibling never expires");

@@ -108,6 +108,11 @@ impl Part {
         Self { prefix, ..self }
     }
 
+    /// Drops the keys after this hash.
+    pub fn end_at(&mut self, last: KeyHash) {
+        self.found.retain(|at, _| position(at) <= last);
+    }
+
     /// Whether all entries have been returned.
     pub fn is_empty(&self) -> bool {
         self.found.is_empty()

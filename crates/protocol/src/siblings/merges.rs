@@ -115,7 +115,7 @@ impl Merge {
 }
 
 /// The sort key of the `lww` merge: the newest dot's timestamp, then tie-breakers.
-fn lww_order(sibling: &Sibling) -> (Option<(crate::timestamp::Stamp, Dot)>, OpId) {
+pub fn lww_order(sibling: &Sibling) -> (Option<(crate::timestamp::Stamp, Dot)>, OpId) {
     let dots = sibling.dots.iter().map(|m| (m.dot.stamp, m.dot));
     (dots.max(), sibling.write.op)
 }
