@@ -215,7 +215,8 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let pages = tracked_files().into_iter();
     let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
     let guide: String = pages.map(|file| file.text).collect();
-    let reference = read(&root().join("docs/operations/reference.md"));
+    let metrics_page = read(&root().join("docs/operations/metrics.md"));
+    let reference = metrics_page + &read(&root().join("docs/operations/settings.md"));
     let sources = rust_files().into_iter();
     let sources = sources.filter(|file| file.path.starts_with("server/src/metrics"));
     let metrics: String = sources.map(|file| file.text).collect();
@@ -266,7 +267,7 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
         .cloned();
     assert_clean(
         missing.chain(unknown).collect(),
-        "docs/operations/reference.md lists every metric and limit, and no page names another",
+        "metrics.md and settings.md list every metric and limit, and no page names another",
     );
 }
 
