@@ -11,6 +11,7 @@ pub(crate) struct Pages {
     scan: Scan,
     /// The number of entries still wanted; `None` for no limit.
     left: Option<u64>,
+    last_hash: u64,
 }
 
 impl Pages {
@@ -35,7 +36,14 @@ impl Pages {
             bucket,
             options,
             left: limit,
+            last_hash: u64::MAX,
         })
+    }
+
+    /// Ends the scan after the keys with this hash.
+    pub(crate) fn ending_at(mut self, last_hash: u64) -> Self {
+        self.scan.end_at(last_hash);
+        Self { last_hash, ..self }
     }
 
     /// The next page, or `None` after the last. `say` reports retries. This is cancel-safe, and can
@@ -49,6 +57,7 @@ impl Pages {
             // Restart with a smaller page, so that its cursor follows the last wanted entry.
             self.options.page_entries = fitting;
             self.scan = self.bucket.scan(self.options.clone())?;
+            self.scan.end_at(self.last_hash);
         }
         let page = self.next_with_retries(say).await?;
         if let Some(page) = &page {

@@ -1,20 +1,34 @@
-//! `annulet backup` and `annulet backup verify`, and the parts that `annulet restore` shares.
+//! `annulet backup` and its subcommands, and the parts that `annulet restore` shares.
 //!
 //! `docs/operations/backup-format.md` specifies the files. Every later release must read
 //! them.
 
+mod base;
+mod catalog;
 pub(super) mod chunk;
+pub(super) mod complete;
+pub(super) mod encryption;
+pub(super) mod location;
 pub(super) mod manifest;
+mod plan;
+mod prune;
 mod receipts;
 mod s3;
 mod save;
-pub(super) mod store;
+pub(super) mod span;
+mod store;
+mod tags;
 pub(super) mod verify;
 
-use self::manifest::{Manifest, SavedBucket};
+use self::complete::Backup;
+use self::encryption::IdentityArgs;
+use self::location::Location;
+use self::manifest::SavedBucket;
+use self::prune::PruneArgs;
 use self::s3::S3Args;
-use self::save::Saved;
-use self::store::{Location, Store};
+use self::save::{Job, SaveArgs, Saved};
+use self::span::Shard;
+use self::store::Store;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
@@ -23,7 +37,9 @@ use crate::{connect, output, units};
 use annulet::{Level, Mode};
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -33,6 +49,8 @@ pub(crate) struct BackupArgs {
     /// A new or empty directory, or s3://BUCKET/PREFIX
     #[arg(required = true, value_name = "DEST")]
     destination: Option<PathBuf>,
+    #[command(flatten)]
+    save: SaveArgs,
     #[command(flatten)]
     requests: RequestArgs,
     #[command(flatten)]
@@ -48,6 +66,25 @@ enum BackupCommand {
         /// The backup's directory, or s3://BUCKET/PREFIX
         #[arg(value_name = "SRC")]
         source: PathBuf,
+        #[command(flatten)]
+        identity: IdentityArgs,
+    },
+    /// List the backups in a directory; needs no cluster
+    List {
+        /// The directory that holds the backups, or s3://BUCKET/PREFIX
+        #[arg(value_name = "ROOT")]
+        root: Option<PathBuf>,
+        /// Print the time of the newest complete backup as a Prometheus metric
+        #[arg(long, requires = "root")]
+        metrics: bool,
+    },
+    /// Delete old backups, except the newest of each bucket and the bases of others
+    Prune {
+        /// The directory that holds the backups, or s3://BUCKET/PREFIX
+        #[arg(value_name = "ROOT")]
+        root: Option<PathBuf>,
+        #[command(flatten)]
+        args: PruneArgs,
     },
 }
 
@@ -56,6 +93,9 @@ enum BackupCommand {
 pub(super) struct TransferArgs {
     #[command(flatten)]
     pub(super) selection: Selection,
+    /// Do only part I of N, from 0, so that N processes share the work; N is at most 4,096
+    #[arg(long, value_name = "I/N", global = true)]
+    pub(super) shard: Option<Shard>,
     /// Number of chunks to work on at a time, 1 to 16; memory use grows with it
     #[arg(
         long,
@@ -70,7 +110,7 @@ pub(super) struct TransferArgs {
 }
 
 /// The buckets that a command works on.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Selection {
     /// Only this bucket; repeat the flag for several [default: every bucket]
     #[arg(long = "bucket", value_name = "NAME", global = true)]
@@ -81,6 +121,15 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    fn sorted(&self) -> Self {
+        let mut sorted = self.clone();
+        for names in [&mut sorted.buckets, &mut sorted.excluded] {
+            names.sort();
+            names.dedup();
+        }
+        sorted
+    }
+
     /// The selected items. `unknown` builds the error for a name that no item has.
     fn apply<'a, T>(
         &self,
@@ -126,74 +175,130 @@ impl RequestArgs {
 const HELP: &str = "\
 A backup holds every bucket's policy, keys, values and expiry times. It is not a snapshot: a key \
 that is written or deleted while the backup runs is saved in its old or its new state.
-If a backup is interrupted, run the same command to resume it. A complete backup is never \
-overwritten. `annulet restore` reads it.";
+If a backup is interrupted, run the same command: it resumes, or starts again after six hours \
+without progress. A complete backup is never overwritten. `annulet restore` reads it.";
 
 pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failure> {
-    let BackupArgs {
-        destination,
-        requests,
-        transfer,
-        command,
-    } = args;
-    match (destination, command) {
-        (Some(destination), None) => {
-            let location = Location::parse(&destination, &transfer.s3, common.json)?;
-            let mistake = subcommand_warning(&destination);
-            confirm_intent(mistake.as_deref(), common.json)?;
-            let client = connect::client(common).await?;
-            client.mark_bulk();
-            let saving = save::run(&client, location, &transfer, requests, common.json);
-            let saved = until_stopped(saving, Some(RESUME)).await;
-            client.close().await;
-            let Saved {
-                store,
-                manifest,
-                is_resumed,
-                mut warnings,
-            } = saved?;
-            for warning in warnings.iter().filter(|_| !common.json) {
-                output::note(&format!("warning: {warning}"));
-            }
-            warnings.extend(mistake);
-            let buckets: Vec<_> = manifest.contents.buckets.iter().collect();
-            let fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
-            report(&store, &manifest, &buckets, "saved", fields, common.json)
+    let (transfer, json) = (&args.transfer, common.json);
+    let open_root = |root: &Path| {
+        if transfer.shard.is_some() || transfer.selection != Selection::default() {
+            let why = "--bucket, --exclude-bucket and --shard do not apply to whole backups";
+            return Err(Failure::usage(why));
         }
-        (None, Some(BackupCommand::Verify { source })) => {
-            let store = Store::open(Location::parse(&source, &transfer.s3, common.json)?)?;
-            let manifest = Manifest::read(&store).await?;
-            let buckets = manifest.select(&transfer.selection)?;
-            let chunks: Vec<_> = buckets.iter().flat_map(|bucket| bucket.parts()).collect();
-            let checking = verify::run(
-                &store,
-                &chunks,
-                transfer.parallel,
-                common.json,
-                |_, _, _| (),
-            );
-            until_stopped(checking, None).await?;
-            report(
-                &store,
-                &manifest,
-                &buckets,
-                "verified",
-                json!({ "verified": true }),
-                common.json,
+        Store::open(Location::parse(root, &transfer.s3, json)?)
+    };
+    match (&args.destination, &args.command) {
+        (Some(destination), None) => save(destination, &args, common).await?,
+        (None, Some(BackupCommand::Verify { source, identity })) => {
+            verify(
+                Location::parse(source, &transfer.s3, json)?,
+                identity,
+                transfer,
+                json,
             )
+            .await?;
         }
-        (Some(_), Some(_)) | (None, None) => Err(Failure::usage(
-            "expected `annulet backup DEST` or `annulet backup verify SRC`",
-        )),
+        (
+            None,
+            Some(BackupCommand::List {
+                root: Some(root),
+                metrics,
+            }),
+        ) => {
+            catalog::list(&open_root(root)?, *metrics, json).await?;
+        }
+        (
+            None,
+            Some(BackupCommand::Prune {
+                root: Some(root),
+                args,
+            }),
+        ) => {
+            prune::run(&open_root(root)?, args, json).await?;
+        }
+        // Before release 0.6.0, these two words were ordinary destinations.
+        (None, Some(BackupCommand::List { .. })) => save("list".as_ref(), &args, common).await?,
+        (None, Some(BackupCommand::Prune { args: flags, .. })) if flags.keep.is_none() => {
+            save("prune".as_ref(), &args, common).await?;
+        }
+        (Some(_) | None, _) => {
+            return Err(Failure::usage(
+                "expected `annulet backup DEST`, or `verify`, `list` or `prune` with a location",
+            ));
+        }
     }
+    Ok(Exit::Done)
+}
+
+async fn save(destination: &Path, args: &BackupArgs, common: &Common) -> Result<(), Failure> {
+    let parse = |path: &Path| Location::parse(path, &args.transfer.s3, common.json);
+    let location = parse(destination)?;
+    let base = args.save.base.as_deref().map(parse).transpose()?;
+    encryption::recipients(&args.save.recipients)?;
+    let mistake = subcommand_warning(destination);
+    confirm_intent(mistake.as_deref(), common.json)?;
+    let client = connect::client(common).await?;
+    client.mark_bulk();
+    let job = Job {
+        client: &client,
+        destination: location,
+        base,
+        args: &args.save,
+        transfer: &args.transfer,
+        requests: args.requests,
+        json: common.json,
+        warnings: RefCell::default(),
+    };
+    let saved = until_stopped(Box::pin(job.run()), Some(RESUME)).await;
+    client.close().await;
+    let Saved { backup, is_resumed } = saved?;
+    let mut warnings = job.warnings.take();
+    for warning in warnings.iter().filter(|_| !common.json) {
+        output::warning(warning);
+    }
+    warnings.extend(mistake);
+    let buckets: Vec<_> = backup.contents.buckets.iter().collect();
+    let mut fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
+    fields["shard"] = json!(args.transfer.shard.map(|shard| shard.index));
+    report(&backup, &buckets, "saved", fields, common.json)
+}
+
+async fn verify(
+    source: Location,
+    identity: &IdentityArgs,
+    transfer: &TransferArgs,
+    json: bool,
+) -> Result<(), Failure> {
+    let backup = Backup::open(source, transfer.shard, identity).await?;
+    let buckets = backup.select(&transfer.selection)?;
+    let chunks: Vec<_> = buckets.iter().flat_map(|bucket| bucket.parts()).collect();
+    until_stopped(
+        verify::everything(&backup, &chunks, transfer.parallel, json),
+        None,
+    )
+    .await?;
+    let mut verb = "verified".to_owned();
+    if backup.is_locked() {
+        verb += " the checksums of";
+    }
+    if let Some(shard) = transfer.shard {
+        verb = format!("{verb} shard {shard} of");
+    }
+    let mut fields = json!({ "verified": true, "records_verified": !backup.is_locked() });
+    fields["shard"] = json!(transfer.shard.map(|shard| shard.index));
+    report(&backup, &buckets, &verb, fields, json)
 }
 
 /// A warning if the destination was probably meant as a subcommand.
 fn subcommand_warning(destination: &Path) -> Option<String> {
     let name = destination.to_str().filter(|name| VERBS.contains(name))?;
+    let (why, instead) = match name {
+        "list" | "prune" => (" without a location", format!("{name} ROOT")),
+        _ => ("", "verify SRC".to_owned()),
+    };
     Some(format!(
-        "`{name}` is not a subcommand, so this writes a backup to the directory ./{name}; to \
-         inspect a backup, run `annulet backup verify SRC`"
+        "`{name}` is not a subcommand{why}, so this writes a backup to the directory ./{name}; \
+         you may want `annulet backup {instead}`"
     ))
 }
 
@@ -222,33 +327,41 @@ async fn compute<T: Send + 'static>(
 
 /// Prints the summary of a backup. `object` has the JSON fields of the command.
 fn report(
-    store: &Store,
-    manifest: &Manifest,
+    backup: &Backup,
     buckets: &[&SavedBucket],
     verb: &str,
     mut object: Value,
     json: bool,
-) -> Result<Exit, Failure> {
+) -> Result<(), Failure> {
     let total = |of: fn(&SavedBucket) -> u64| buckets.iter().copied().map(of).sum::<u64>();
     let keys = total(SavedBucket::keys);
     let bytes = total(SavedBucket::bytes);
     let stored_bytes = total(SavedBucket::stored_bytes);
-    let contents = &manifest.contents;
+    let Backup {
+        location,
+        sha256,
+        contents,
+        ..
+    } = backup;
+    let header = &contents.header;
+    let base = header.base.as_ref().map(|base| &base.name);
     if json {
         let bucket = |bucket: &&SavedBucket| {
             let name = &bucket.policy.name;
             json!({ "name": name, "keys": bucket.keys(), "bytes": bucket.bytes() })
         };
-        object["location"] = store.to_string().into();
-        object["sha256"] = manifest.sha256.to_string().into();
-        object["started_at_ms"] = contents.started_at_ms.into();
+        object["location"] = location.to_string().into();
+        object["sha256"] = sha256.to_string().into();
+        object["started_at_ms"] = header.started_at_ms.into();
         object["finished_at_ms"] = contents.finished_at_ms.into();
         object["keys"] = keys.into();
         object["bytes"] = bytes.into();
         object["stored_bytes"] = stored_bytes.into();
         object["buckets"] = buckets.iter().map(bucket).collect();
-        output::json(&object)?;
-        return Ok(Exit::Done);
+        object["base"] = json!(base);
+        object["encrypted"] = (!header.recipients.is_empty()).into();
+        object["shards"] = json!(backup.shards);
+        return output::json(&object);
     }
     let heading = ["BUCKET", "MODE", "KEYS", "BYTES"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
@@ -261,16 +374,16 @@ fn report(
         ]
     }));
     output::table(&rows)?;
+    let since = base.map(|name| format!(", on top of {}", output::readable(name.as_bytes())));
     output::line(&format!(
-        "{verb} {store}: {}, {} ({} compressed)\ntaken from {} to {}\nsha256 {}",
+        "{verb} {location}: {}, {} ({} compressed{})\ntaken from {} to {}\nsha256 {sha256}",
         counted(keys, "key"),
         BinaryBytes(bytes),
         BinaryBytes(stored_bytes),
-        timestamp(contents.started_at_ms),
+        since.unwrap_or_default(),
+        timestamp(header.started_at_ms),
         timestamp(contents.finished_at_ms),
-        manifest.sha256,
-    ))?;
-    Ok(Exit::Done)
+    ))
 }
 
 fn timestamp(at_ms: u64) -> String {

@@ -7,14 +7,17 @@ mod space;
 mod target;
 mod writer;
 
+pub(super) use self::journal::JOURNAL_PREFIX;
 use self::journal::{Journal, Tally};
 use self::selection::KeySelection;
 use self::space::Sizes;
 use self::target::Target;
 use self::writer::Writer;
 use super::backup::chunk::{Chunk, Record};
-use super::backup::manifest::{Manifest, Policy, SavedBucket};
-use super::backup::store::{Location, Store};
+use super::backup::complete::Backup;
+use super::backup::encryption::IdentityArgs;
+use super::backup::location::Location;
+use super::backup::manifest::{Policy, SavedBucket};
 use super::backup::{RESUME, RequestArgs, TransferArgs, now_ms, until_stopped, verify};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
@@ -57,6 +60,11 @@ pub(crate) struct RestoreArgs {
     /// Check the backup and the cluster, and count the keys that would be restored
     #[arg(long)]
     dry_run: bool,
+    /// Only create the buckets, so that restores with --shard can follow
+    #[arg(long, conflicts_with_all = ["dry_run", "shard"])]
+    prepare: bool,
+    #[command(flatten)]
+    identity: IdentityArgs,
     #[command(flatten)]
     keys: KeySelection,
     #[command(flatten)]
@@ -72,16 +80,19 @@ times and get new versions. A restore requires an admin certificate.
 A quota is suspended until the restore is complete.
 With --key or --prefix, it brings back deleted keys in a bucket that is in use, and leaves the \
 existing keys, the policy and the quota alone.
-If a restore is interrupted, run the same command to resume it.";
+If a restore is interrupted, run the same command to resume it.
+To split a restore, run it once with --prepare, then with each --shard, and last with neither.";
 
 pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
-    let store = Store::open(Location::parse(
-        &args.source,
-        &args.transfer.s3,
-        common.json,
-    )?)?;
-    let manifest = Manifest::read(&store).await?;
-    let buckets = manifest.select(&args.transfer.selection)?;
+    let source = Location::parse(&args.source, &args.transfer.s3, common.json)?;
+    let backup = Backup::open(source, args.transfer.shard, &args.identity).await?;
+    backup.require_key()?;
+    let buckets = backup.select(&args.transfer.selection)?;
+    if args.keys.is_partial() && (args.prepare || args.transfer.shard.is_some()) {
+        return Err(Failure::usage(
+            "a restore with --key or --prefix cannot be split into shards",
+        ));
+    }
     if args.rename.is_some() && buckets.len() != 1 {
         let why = "--as applies to a single bucket";
         return Err(Failure::usage(why).advise("select one with --bucket"));
@@ -91,19 +102,19 @@ pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Fail
     client.mark_bulk();
     let restore = Restore {
         client: &client,
-        store: &store,
+        backup: &backup,
         args: &args,
         json: common.json,
     };
-    let restored = until_stopped(restore.run(&manifest, &buckets), Some(RESUME)).await;
+    let restored = until_stopped(restore.run(&buckets), Some(RESUME)).await;
     client.close().await;
-    restored?.print(&store, &manifest, common.json)?;
+    restored?.print(&backup, &args, common.json)?;
     Ok(Exit::Done)
 }
 
 struct Restore<'a> {
     client: &'a Client,
-    store: &'a Store,
+    backup: &'a Backup,
     args: &'a RestoreArgs,
     json: bool,
 }
@@ -111,32 +122,50 @@ struct Restore<'a> {
 struct Summary {
     buckets: Vec<(String, Tally)>,
     is_resumed: bool,
-    is_dry_run: bool,
     warnings: Vec<String>,
 }
 
 impl Restore<'_> {
-    async fn run(&self, manifest: &Manifest, buckets: &[&SavedBucket]) -> Result<Summary, Failure> {
+    async fn run(&self, buckets: &[&SavedBucket]) -> Result<Summary, Failure> {
         let client = self.client;
         let args = self.args;
-        let mut journal = Journal::load(client, manifest, buckets, args).await?;
+        let mut journal = Journal::load(client, self.backup, buckets, args).await?;
         let targets = target::plan(client, buckets, &journal, args).await?;
         for target in targets.iter().filter(|_| !args.dry_run) {
             args.keys.confirm(target, self.json)?;
         }
-        let mut warnings = self.verify(&targets, &journal).await?;
+        let mut warnings = Vec::new();
+        if args.prepare {
+            self.check_unread(&targets, &journal).await?;
+        } else {
+            warnings = self.verify(&targets, &journal).await?;
+        }
         // Verification can take hours, in which the buckets may have changed.
         let mut targets = target::plan(client, buckets, &journal, args).await?;
-        let is_resumed = targets.iter().any(|target| target.claim.is_some());
+        let is_resumed = targets.iter().any(|target| match args.transfer.shard {
+            Some(_) => (target.saved.chunks.iter()).any(|one| journal.find(target, one).is_some()),
+            None => target.claim.is_some(),
+        });
         if is_resumed && !self.json {
-            output::note("note: resuming an interrupted restore");
+            output::note("note: resuming an earlier restore");
         }
-        if !args.dry_run {
+        // The shards share the buckets and the journal, so only the other steps change those.
+        let is_in_charge = !args.dry_run && args.transfer.shard.is_none();
+        if is_in_charge {
             journal.create(&targets, &mut warnings).await?;
+            if args.prepare && !journal.exists() {
+                let why = "a restore in shards needs a temporary bucket, but there are too many";
+                return Err(
+                    Failure::usage(why).advise("delete a bucket, or restore in one process")
+                );
+            }
             self.prepare(&mut targets, &journal, &mut warnings).await?;
         }
-        let tallies = self.write(&targets, &journal).await?;
-        if !args.dry_run {
+        let mut tallies = vec![Tally::default(); targets.len()];
+        if !args.prepare {
+            tallies = self.write(&targets, &journal).await?;
+        }
+        if is_in_charge && !args.prepare {
             for (target, tally) in targets.iter().zip(&tallies) {
                 warnings.extend(quota::reinstate(client, target, tally.bytes).await?);
             }
@@ -149,7 +178,6 @@ impl Restore<'_> {
         Ok(Summary {
             buckets: names.zip(tallies).collect(),
             is_resumed,
-            is_dry_run: args.dry_run,
             warnings,
         })
     }
@@ -184,6 +212,29 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Checks from the manifest alone that the remaining chunks fit. Keys with a default TTL may
+    /// have expired, and do not count.
+    async fn check_unread(
+        &self,
+        targets: &[Target<'_>],
+        journal: &Journal<'_>,
+    ) -> Result<(), Failure> {
+        if self.args.ignore_space {
+            return Ok(());
+        }
+        let mut sizes = Sizes::default();
+        for target in targets
+            .iter()
+            .filter(|target| target.policy.ttl_ms.is_none())
+        {
+            let parts = target.saved.parts();
+            for (policy, chunk) in parts.filter(|(_, one)| journal.find(target, one).is_none()) {
+                sizes.add(&policy.name, chunk, chunk.saved_keys(), chunk.saved_bytes());
+            }
+        }
+        sizes.check(self.client, targets, self.args.overwrite).await
+    }
+
     /// Checks the chunks that remain to be restored, and that they fit. Returns warnings about
     /// oversized keys.
     async fn verify(
@@ -206,7 +257,8 @@ impl Restore<'_> {
                 .into_iter()
                 .filter(|one| self.args.keys.contains(&one.key));
             let live: Vec<_> = selected.filter_map(|record| record.live(now_ms)).collect();
-            sizes.add(&policy.name, chunk, &live);
+            let Tally { keys, bytes, .. } = Tally::of(&live);
+            sizes.add(&policy.name, chunk, keys, bytes);
             for record in live.iter().filter(|record| !record.fits(limit)) {
                 count += 1;
                 if oversized.len() < PROBLEMS_SHOWN {
@@ -217,7 +269,7 @@ impl Restore<'_> {
             }
         };
         let parallel = self.args.transfer.parallel;
-        verify::run(self.store, &remaining, parallel, self.json, inspect).await?;
+        verify::run(self.backup, &remaining, parallel, self.json, inspect).await?;
         if let Some(first) = oversized.first().filter(|_| !self.args.skip_oversized) {
             return Err(Failure::usage(format!(
                 "{count} of the backup's keys cannot be restored, such as {first}: the cluster \
@@ -262,7 +314,7 @@ impl Restore<'_> {
         let writes = stream::iter(remaining).map(|(index, chunk)| async move {
             let target = &targets[index];
             // This checks the chunk again, in case it changed after the verification.
-            let mut records = verify::read(self.store, &target.saved.policy, chunk).await?;
+            let mut records = self.backup.records(&target.saved.policy, chunk).await?;
             records.retain(|record| self.args.keys.contains(&record.key));
             let tally = writer.write(target, chunk, records).await?;
             if !self.args.dry_run {
@@ -285,7 +337,8 @@ impl Restore<'_> {
 }
 
 impl Summary {
-    fn print(&self, store: &Store, manifest: &Manifest, json: bool) -> Result<(), Failure> {
+    fn print(&self, backup: &Backup, args: &RestoreArgs, json: bool) -> Result<(), Failure> {
+        let store = &backup.location;
         let mut total = Tally::default();
         self.buckets.iter().for_each(|(_, tally)| total += *tally);
         if json {
@@ -295,16 +348,23 @@ impl Summary {
                 object
             };
             let mut object = json!(total);
-            object["restored"] = (!self.is_dry_run).into();
+            object["restored"] = (!args.dry_run && !args.prepare).into();
+            object["prepared"] = args.prepare.into();
+            object["shard"] = json!(args.transfer.shard.map(|shard| shard.index));
             object["resumed"] = self.is_resumed.into();
             object["location"] = store.to_string().into();
-            object["sha256"] = manifest.sha256.to_string().into();
+            object["sha256"] = backup.sha256.to_string().into();
             object["buckets"] = self.buckets.iter().map(bucket).collect();
             object["warnings"] = json!(self.warnings);
             return output::json(&object);
         }
         for warning in &self.warnings {
             output::note(&format!("warning: {warning}"));
+        }
+        if args.prepare {
+            return output::line(&format!(
+                "prepared the restore of {store}; run each --shard, and then the command alone"
+            ));
         }
         let heading = ["BUCKET", "KEYS", "BYTES", "EXPIRED", "SKIPPED"];
         let mut rows = vec![heading.map(str::to_owned).to_vec()];
@@ -320,7 +380,7 @@ impl Summary {
         output::table(&rows)?;
         let keys = counted(total.keys, "key");
         let bytes = BinaryBytes(total.bytes);
-        let verb = if self.is_dry_run {
+        let verb = if args.dry_run {
             "would restore"
         } else {
             "restored"
@@ -329,6 +389,11 @@ impl Summary {
             0 => String::new(),
             count => format!("; left alone because they exist: {}", counted(count, "key")),
         };
-        output::line(&format!("{verb} {store}: {keys}, {bytes}{kept}"))
+        let part = args
+            .transfer
+            .shard
+            .map(|shard| format!(" shard {shard} of"));
+        let part = part.unwrap_or_default();
+        output::line(&format!("{verb}{part} {store}: {keys}, {bytes}{kept}"))
     }
 }

@@ -2,12 +2,17 @@
 //! covers S3, interruptions and other cluster sizes.
 
 mod bulk;
+mod differential;
+mod encryption;
+mod prune;
 mod regions;
 mod s3;
 mod selection;
+mod shards;
 mod size_limit;
+mod unattended;
 
-use crate::support::{Dev, Done, Place, signal};
+use crate::support::{Dev, Done, Place, Running, signal, wait_until};
 use annulet::admin::Incarnation;
 use annulet::{Client, Counter, Profile, ScanOptions, Set, Ttl, WriteOptions};
 use bytes::Bytes;
@@ -28,7 +33,8 @@ fn a_restored_cluster_has_the_same_policies_and_contents() {
     let backup = source.place.path("new/dir");
     for file in files(&backup) {
         let name = file.file_name().unwrap().to_str().unwrap();
-        assert!(name == "manifest.json" || name.ends_with(".zst"), "{name}");
+        let is_listed = name.ends_with(".zst") || name.ends_with(".bin");
+        assert!(name == "manifest.json" || is_listed, "{name}");
         for path in [&file, file.parent().unwrap()] {
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o77, 0);
         }
@@ -194,6 +200,13 @@ fn invalid_backup_location_is_rejected_without_a_cluster() {
         ("backup dir --s3-region a", "do not apply"),
         ("backup dir verify dir", "expected"),
         ("backup dir --parallel 0", "not in 1..=16"),
+        ("backup dir --shard 4/4", "expected I/N"),
+        ("backup dir --rate 0", "at least 1KB"),
+        ("backup dir --recipient age1", "not an X25519 public key"),
+        ("backup dir --base a --full-every 7d", "cannot be used with"),
+        ("backup prune .", "--keep is required"),
+        ("backup prune --keep 1d", "with a location"),
+        ("backup prune . --keep 1d --bucket a", "do not apply"),
         ("backup verify missing", "cannot read missing"),
         ("restore .", "is not a backup"),
     ] {
@@ -243,6 +256,62 @@ fn one_node() -> Dev {
 
 fn run(dev: &Dev, command: &str) -> Done {
     dev.run(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// The summary of `annulet backup` with these arguments.
+#[track_caller]
+fn backup(dev: &Dev, args: &str) -> Value {
+    run(dev, &format!("--json backup {args}"))
+        .expect(0)
+        .object()
+}
+
+/// Runs a command whose clock is ahead.
+fn run_later(dev: &Dev, hours: u32, command: &str) -> Done {
+    let library = dev.place.path("later.so");
+    if !library.exists() {
+        let source = dev.place.write("later.c", include_str!("backup/later.c"));
+        let mut compiler = std::process::Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o"]).arg(&library);
+        assert!(compiler.arg(source).status().unwrap().success());
+    }
+    let mut command = dev.place.command(&Vec::from_iter(command.split(' ')));
+    command.env("LD_PRELOAD", library);
+    command.env("HOURS_LATER", hours.to_string());
+    let piped = std::process::Stdio::piped;
+    Done::of(command.stdout(piped()).stderr(piped()).spawn().unwrap())
+}
+
+/// Starts a backup, and returns once it has saved `default` and is stuck in the bucket `large`.
+fn stuck_backup(dev: &Dev, directory: &str, args: &str) -> Running {
+    if run(dev, "bucket show large").code != 0 {
+        run(dev, "bucket create large --mode lww").expect(0);
+        put_all(dev, "large", 0..20, &[7; 500_000]);
+    }
+    let command = format!("backup {args} --parallel 1 --rate 4KB");
+    let running = Running::start(dev.place.command(&Vec::from_iter(command.split(' '))));
+    let receipts = dev.place.path(directory).join("progress");
+    let is_receipt = |file: &PathBuf| file.extension().is_some_and(|end| end == "json");
+    wait_until(|| receipts.exists() && files(&receipts).iter().any(is_receipt));
+    running
+}
+
+fn put_all(dev: &Dev, bucket: &str, numbers: std::ops::Range<usize>, value: &[u8]) {
+    let rows = numbers.map(|number| (format!("key-{number}").into(), value.to_vec().into()));
+    with_client(dev, async |client| {
+        for written in client.bucket(bucket).multi_put(rows).await {
+            written.unwrap();
+        }
+    });
+}
+
+/// Checks that a backup restores to what the source holds now.
+#[track_caller]
+fn expect_current(source: &Dev, name: &str, flags: &str) {
+    let target = one_node();
+    restore(&target, &source.place.path(name), flags).expect(0);
+    assert_eq!(policies(&target), policies(source));
+    assert!(contents(&target) == contents(source), "{name} differs");
 }
 
 fn restore(dev: &Dev, source: &Path, flags: &str) -> Done {

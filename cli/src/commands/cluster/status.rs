@@ -676,7 +676,7 @@ mod tests {
         progress.replicas_left = 122.4;
         progress.bytes_left = mib(6_547);
         progress.bytes_per_second = mib(844);
-        progress.seconds_left = Some(2);
+        progress.seconds_left = Some(8);
         expect_shown(&still_to_do(&progress));
     }
 }

@@ -1,6 +1,9 @@
 //! Chunks: the compressed files that hold a bucket's records.
 
-use super::manifest::{CHECKSUM_MISMATCH, Sha256};
+use super::encryption::{self, Key};
+use super::manifest::Sha256;
+use super::span::{Shard, Span};
+use super::tags::{Kept, TAG_BYTES, TAGS, Tag};
 use crate::output;
 use annulet::{Mode, ScanEntry};
 use annulet_protocol::limits::{KEY_BYTES_MAX, SIBLINGS_MAX, SIBLINGS_MERGED_MAX, VALUE_BYTES_MAX};
@@ -19,7 +22,24 @@ pub(crate) struct Chunk {
     pub(crate) keys: u64,
     /// The length of the keys and values alone.
     pub(crate) bytes: u64,
+    /// The hashes of its keys lie within this. Releases before 0.6.0 omit it, and the tags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) span: Option<Span>,
+    /// The checksum of the file of its tags, in a full backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tags: Option<Sha256>,
+    /// Present if the chunk belongs to the base.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Kept>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) encrypted: bool,
+    /// The shard whose manifest lists it.
+    #[serde(skip)]
+    pub(super) shard: Option<Shard>,
 }
+
+/// The name and the contents of a file to write.
+pub(super) type File = (String, Bytes);
 
 /// A key and its values. Only a key of a siblings bucket has more than one.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,6 +59,7 @@ pub(crate) struct Value {
 #[derive(Default)]
 pub(super) struct Builder {
     raw: Vec<u8>,
+    tags: Vec<u8>,
     keys: u64,
     bytes: u64,
 }
@@ -95,7 +116,8 @@ impl Record {
 }
 
 impl Builder {
-    pub(super) fn push(&mut self, record: &Record) {
+    pub(super) fn push(&mut self, record: &Record, tag: Option<Tag>) {
+        self.tags.extend(tag.iter().flatten());
         // The protocol's limits keep every length far below 2^32.
         self.raw.put_u32(record.key.len() as u32);
         self.raw.put_slice(&record.key);
@@ -114,34 +136,101 @@ impl Builder {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.raw.len() >= FULL_BYTES || self.keys >= KEYS_MAX
+        self.raw.len() >= FULL_BYTES || self.keys >= FULL_KEYS
     }
 
-    /// Compresses the records, and returns the manifest entry and the file.
-    pub(super) fn finish(self) -> Result<(Chunk, Bytes), String> {
+    /// Compresses and encrypts the records, and returns the manifest entry and its files.
+    pub(super) fn finish(
+        self,
+        span: Span,
+        recipients: &[String],
+    ) -> Result<(Chunk, Vec<File>), String> {
         let stored = zstd::bulk::compress(&self.raw, COMPRESSION_LEVEL);
-        let stored = stored.map_err(|error| error.to_string())?;
+        let mut stored = stored.map_err(|error| error.to_string())?;
+        if !recipients.is_empty() {
+            stored = encryption::encrypt(&stored, recipients)?;
+        }
         let chunk = Chunk {
             sha256: Sha256::of(&stored),
             stored_bytes: stored.len() as u64,
             raw_bytes: self.raw.len() as u64,
             keys: self.keys,
             bytes: self.bytes,
+            span: Some(span),
+            tags: (!self.tags.is_empty()).then(|| Sha256::of(&self.tags)),
+            kept: None,
+            encrypted: !recipients.is_empty(),
+            shard: None,
         };
         chunk.validate()?;
-        Ok((chunk, stored.into()))
+        let mut files = vec![(chunk.file().name, stored.into())];
+        files.extend(chunk.tags_file().map(|file| (file.name, self.tags.into())));
+        Ok((chunk, files))
     }
 }
 
+/// A file as the manifest describes it.
+pub(super) struct Listed {
+    pub(super) name: String,
+    pub(super) sha256: Sha256,
+    pub(super) bytes: u64,
+}
+
 impl Chunk {
-    pub(super) fn file(&self) -> String {
-        format!("{DATA}/{}.zst", self.sha256)
+    pub(super) fn file(&self) -> Listed {
+        let suffix = if self.encrypted { ".age" } else { "" };
+        Listed {
+            name: format!("{DATA}/{}.zst{suffix}", self.sha256),
+            sha256: self.sha256.clone(),
+            bytes: self.stored_bytes,
+        }
+    }
+
+    pub(super) fn tags_file(&self) -> Option<Listed> {
+        self.tags.clone().map(|sha256| Listed {
+            name: format!("{TAGS}/{sha256}.bin"),
+            sha256,
+            bytes: self.keys * TAG_BYTES as u64,
+        })
+    }
+
+    /// The files in the directory of the manifest that lists the chunk.
+    pub(super) fn own_files(&self) -> Vec<Listed> {
+        match &self.kept {
+            Some(kept) => Vec::from_iter(kept.file()),
+            None => [self.file()].into_iter().chain(self.tags_file()).collect(),
+        }
+    }
+
+    /// The keys that belong to the backup.
+    pub(crate) fn saved_keys(&self) -> u64 {
+        self.kept.as_ref().map_or(self.keys, |kept| kept.keys)
+    }
+
+    /// The length of those keys and their values. It is an estimate if only some are kept.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.bytes * self.saved_keys() / self.keys.max(1)
+    }
+
+    /// Distinguishes the entry from the others of its bucket.
+    pub(crate) fn id(&self) -> String {
+        match self.kept.as_ref().and_then(|kept| kept.bitmap.as_ref()) {
+            Some(bitmap) => format!("{}-{bitmap}", self.sha256),
+            None => self.sha256.to_string(),
+        }
+    }
+
+    /// The hash that decides which shard verifies and restores the chunk.
+    pub(super) fn position(&self) -> u64 {
+        let spread = || u64::from_str_radix(&format!("{:.16}", self.sha256), 16).unwrap_or(0);
+        self.span.map_or_else(spread, |span| span.first)
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
         let longest = self.stored_bytes.max(self.raw_bytes).max(self.bytes);
-        if longest > BYTES_MAX || self.keys > KEYS_MAX {
-            let file = self.file();
+        let exceeds = |kept: &Kept| kept.keys > self.keys || kept.stored_bytes > KEYS_MAX;
+        if longest > BYTES_MAX || self.keys > KEYS_MAX || self.kept.as_ref().is_some_and(exceeds) {
+            let file = self.file().name;
             return Err(format!(
                 "{file} exceeds the limit of {BYTES_MAX} bytes and {KEYS_MAX} keys"
             ));
@@ -149,15 +238,15 @@ impl Chunk {
         Ok(())
     }
 
-    /// Checks the file against this entry, and returns its records.
-    pub(super) fn decode(&self, stored: Bytes, mode: Mode) -> Result<Vec<Record>, String> {
-        if stored.len() as u64 != self.stored_bytes {
-            let found = stored.len();
-            let expected = self.stored_bytes;
-            return Err(format!("it has {found} bytes instead of {expected}"));
-        }
-        if Sha256::of(&stored) != self.sha256 {
-            return Err(CHECKSUM_MISMATCH.into());
+    /// The records in the chunk's file, if they match this entry.
+    pub(super) fn decode(
+        &self,
+        mut stored: Bytes,
+        mode: Mode,
+        key: Option<&Key>,
+    ) -> Result<Vec<Record>, String> {
+        if let Some(key) = key {
+            stored = key.decrypt(&stored)?.into();
         }
         // This fails instead of growing the buffer.
         let raw = zstd::bulk::decompress(&stored, self.raw_bytes as usize);
@@ -207,9 +296,11 @@ pub(super) const DATA: &str = "data";
 /// A chunk ends with the record that takes it to this length.
 const FULL_BYTES: usize = 8 << 20;
 const KEYS_MAX: u64 = 32_768;
+/// Leaves room for the keys that have the same hash as the last one.
+const FULL_KEYS: u64 = 32_000;
 /// Room for a full chunk and the largest record, which has siblings of four times 64 MiB.
 const BYTES_MAX: u64 = 288 << 20;
-const COMPRESSION_LEVEL: i32 = 3;
+pub(super) const COMPRESSION_LEVEL: i32 = 3;
 
 #[cfg(test)]
 mod tests {
@@ -228,8 +319,9 @@ mod tests {
 
     fn encode(records: &[Record]) -> (Chunk, Bytes) {
         let mut builder = Builder::default();
-        records.iter().for_each(|record| builder.push(record));
-        builder.finish().unwrap()
+        records.iter().for_each(|record| builder.push(record, None));
+        let (chunk, mut files) = builder.finish(Span::RING, &[]).unwrap();
+        (chunk, files.remove(0).1)
     }
 
     #[test]
@@ -239,9 +331,9 @@ mod tests {
             record(b"k", &[("a", Some(1)), ("a", None), ("b", Some(u64::MAX))]),
         ];
         let (chunk, stored) = encode(&records);
-        let decoded = chunk.decode(stored.clone(), Mode::Siblings);
+        let decoded = chunk.decode(stored.clone(), Mode::Siblings, None);
         assert_eq!(decoded.unwrap(), records);
-        let error = chunk.decode(stored, Mode::Lww).unwrap_err();
+        let error = chunk.decode(stored, Mode::Lww, None).unwrap_err();
         assert_eq!(error, "record 2 is invalid");
     }
 
@@ -251,7 +343,7 @@ mod tests {
         let check = |alter: fn(&mut Chunk), expected: &str| {
             let mut chunk = chunk.clone();
             alter(&mut chunk);
-            let error = chunk.decode(stored.clone(), Mode::Lww).unwrap_err();
+            let error = chunk.decode(stored.clone(), Mode::Lww, None).unwrap_err();
             assert!(error.contains(expected), "{error}");
         };
         check(|chunk| chunk.raw_bytes -= 1, "decompression failed");

@@ -1,7 +1,8 @@
 //! The manifest: a backup's buckets, their policies, and the checksums of their chunks.
 
-use super::Selection;
 use super::chunk::Chunk;
+use super::plan;
+use super::span::Shard;
 use super::store::Store;
 use crate::failure::Failure;
 use crate::output;
@@ -26,18 +27,52 @@ pub(crate) struct Manifest {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Contents {
-    /// The ID of the source cluster.
-    pub(crate) cluster: String,
+    #[serde(flatten)]
+    pub(super) header: Header,
     /// The release that wrote the backup.
-    pub(crate) annulet_version: String,
-    pub(crate) started_at_ms: u64,
-    pub(crate) finished_at_ms: u64,
-    pub(crate) buckets: Vec<SavedBucket>,
+    pub(super) annulet_version: String,
+    pub(super) finished_at_ms: u64,
+    pub(super) buckets: Vec<SavedBucket>,
+}
+
+/// What is fixed when a backup starts. The manifest, `started.json` and a plan all have it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Header {
+    /// The ID of the source cluster.
+    pub(super) cluster: String,
+    /// Key hashes depend on it. Manifests before release 0.6.0 omit it, and have no tags.
+    #[serde(default)]
+    pub(super) seed: Option<u64>,
+    pub(super) started_at_ms: u64,
+    /// The public keys to which the chunks are encrypted, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) recipients: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) base: Option<BaseName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<Shard>,
+    /// The checksum of the shard's plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) plan: Option<Sha256>,
+}
+
+/// The full backup on which a differential one depends.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct BaseName {
+    /// Its name in the directory that holds both.
+    pub(super) name: String,
+    pub(super) sha256: Sha256,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SavedBucket {
     pub(crate) policy: Policy,
+    /// Releases before 0.6.0 omit this field and the next.
+    #[serde(default)]
+    pub(super) number: Option<u32>,
+    /// The level at which the bucket was read; `None` for a strong bucket.
+    #[serde(default)]
+    pub(super) level: Option<Level>,
     pub(crate) chunks: Vec<Chunk>,
 }
 
@@ -69,51 +104,58 @@ pub(crate) struct Policy {
 pub(crate) struct Sha256(String);
 
 impl Manifest {
-    pub(crate) async fn read(store: &Store) -> Result<Self, Failure> {
-        let Some(bytes) = store.read(MANIFEST, MANIFEST_BYTES_MAX).await? else {
-            return Err(match store.size(STARTED).await? {
-                Some(_) => Failure::failed(format!("the backup in {store} is incomplete"))
-                    .advise("finish it with the `annulet backup` command that started it"),
-                None => Failure::usage(format!("{store} is not a backup: it has no {MANIFEST}"))
-                    .advise("pass the location that was given to `annulet backup`"),
-            });
+    pub(super) async fn find(store: &Store) -> Result<Option<Self>, Failure> {
+        let Some((sha256, contents)) = load::<Contents>(store, MANIFEST).await? else {
+            return Ok(None);
         };
-        match unseal::<Contents>(&bytes) {
-            Ok((sha256, contents)) => match contents.validate() {
-                Ok(()) => Ok(Self { sha256, contents }),
-                Err(why) => Err(store.corrupt(MANIFEST, &why)),
-            },
-            Err(Unreadable::Corrupt(why)) => Err(store.corrupt(MANIFEST, &why)),
-            Err(Unreadable::Version(version)) => Err(Failure::usage(format!(
-                "the backup in {store} has format version {version}; this release reads version \
-                 {VERSION}"
-            ))
-            .advise("use the release that wrote it, or a later one")),
-        }
+        (contents.validate()).map_err(|why| store.corrupt(MANIFEST, &why))?;
+        Ok(Some(Self { sha256, contents }))
     }
 
     /// Writes the manifest, which completes the backup.
     pub(super) async fn write(store: &Store, contents: Contents) -> Result<Self, Failure> {
-        let (sha256, bytes) = seal(&contents)?;
+        let (sha256, bytes) = seal(contents.header.version(), &contents)?;
         if bytes.len() as u64 > MANIFEST_BYTES_MAX {
             let why = format!("the manifest would exceed {MANIFEST_BYTES_MAX} bytes");
-            return Err(Failure::failed(why).advise("back up fewer buckets at a time"));
+            return Err(Failure::failed(why).advise("split the backup with --shard"));
         }
         store.create(MANIFEST, bytes.into()).await?;
         Ok(Self { sha256, contents })
     }
+}
 
-    pub(crate) fn select(&self, selection: &Selection) -> Result<Vec<&SavedBucket>, Failure> {
-        let buckets = &self.contents.buckets;
-        selection.apply(
-            buckets,
-            |bucket| &bucket.policy.name,
-            |name| {
-                Failure::usage(format!("the backup has no bucket {name}"))
-                    .advise("run `annulet backup verify` to list its buckets")
-            },
-        )
+impl Header {
+    /// Readers of version 1 ignore unknown fields, and would restore a part as the whole.
+    pub(super) fn version(&self) -> u32 {
+        let is_plain = self.recipients.is_empty() && self.base.is_none() && self.shard.is_none();
+        if is_plain { 1 } else { VERSION }
     }
+
+    pub(super) fn has_cluster_of(&self, other: &Self) -> bool {
+        (&self.cluster, self.seed) == (&other.cluster, other.seed)
+    }
+}
+
+/// The checksum and the contents of a sealed file, or `None` if it does not exist.
+pub(super) async fn load<T: DeserializeOwned>(
+    store: &Store,
+    file: &str,
+) -> Result<Option<(Sha256, T)>, Failure> {
+    let bytes = store.read(file, MANIFEST_BYTES_MAX).await?;
+    bytes
+        .as_deref()
+        .map(unseal)
+        .transpose()
+        .map_err(|error| {
+            match error {
+        Unreadable::Corrupt(why) => store.corrupt(file, &why),
+        Unreadable::Version(version) => Failure::usage(format!(
+            "the backup in {store} has format version {version}; this release reads up to version \
+             {VERSION}"
+        ))
+        .advise("use the release that wrote it, or a later one"),
+    }
+        })
 }
 
 impl Contents {
@@ -122,7 +164,7 @@ impl Contents {
             return Err(format!("it has more than {BUCKETS_MAX} buckets"));
         }
         let mut names = HashSet::new();
-        for SavedBucket { policy, chunks } in &self.buckets {
+        for SavedBucket { policy, chunks, .. } in &self.buckets {
             policy.validate()?;
             chunks.iter().try_for_each(Chunk::validate)?;
             if !names.insert(&policy.name) {
@@ -139,15 +181,16 @@ impl SavedBucket {
     }
 
     pub(crate) fn keys(&self) -> u64 {
-        self.chunks.iter().map(|chunk| chunk.keys).sum()
+        self.chunks.iter().map(Chunk::saved_keys).sum()
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.chunks.iter().map(|chunk| chunk.bytes).sum()
+        self.chunks.iter().map(Chunk::saved_bytes).sum()
     }
 
     pub(crate) fn stored_bytes(&self) -> u64 {
-        self.chunks.iter().map(|chunk| chunk.stored_bytes).sum()
+        let files = self.chunks.iter().flat_map(Chunk::own_files);
+        files.map(|file| file.bytes).sum()
     }
 }
 
@@ -238,13 +281,17 @@ pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
 
 /// Whether a directory holds a backup, complete or not.
 pub(crate) fn is_backup(directory: &Path) -> bool {
-    let files = [MANIFEST, STARTED].map(|file| directory.join(file));
+    let files = [MANIFEST, STARTED, &plan::file(1)].map(|file| directory.join(file));
     files.iter().filter(|file| file.is_file()).any(|file| {
-        // The format is the first field.
         let mut start = [0; 64];
         let read = File::open(file).and_then(|mut file| file.read_exact(&mut start));
-        read.is_ok() && String::from_utf8_lossy(&start).contains(FORMAT)
+        read.is_ok() && is_sealed(&start)
     })
+}
+
+/// Whether a file that starts like this is ours, intact or not. The format is the first field.
+pub(super) fn is_sealed(bytes: &[u8]) -> bool {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(64)]).contains(FORMAT)
 }
 
 #[derive(Debug, PartialEq)]
@@ -254,11 +301,11 @@ pub(super) enum Unreadable {
 }
 
 /// Wraps a value in a JSON object with the format version and a checksum.
-pub(super) fn seal(value: &impl Serialize) -> Result<(Sha256, Vec<u8>), Failure> {
+pub(super) fn seal(version: u32, value: &impl Serialize) -> Result<(Sha256, Vec<u8>), Failure> {
     let contents = serde_json::to_string_pretty(value)
         .map_err(|error| Failure::failed(format!("cannot encode the manifest: {error}")))?;
     let sha256 = Sha256::of(contents.as_bytes());
-    let head = format!(r#""format": "{FORMAT}", "version": {VERSION}, "sha256": "{sha256}""#);
+    let head = format!(r#""format": "{FORMAT}", "version": {version}, "sha256": "{sha256}""#);
     let sealed = format!(r#"{{{head}, "contents": {contents}}}"#);
     Ok((sha256, sealed.into_bytes()))
 }
@@ -280,7 +327,7 @@ pub(super) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Sha256, T), U
     if format != FORMAT {
         return Err(Unreadable::Corrupt(format!("its format is not {FORMAT}")));
     }
-    if version != VERSION {
+    if !(1..=VERSION).contains(&version) {
         return Err(Unreadable::Version(version));
     }
     let Body { sha256, contents } = serde_json::from_slice(bytes).map_err(corrupt)?;
@@ -296,9 +343,9 @@ pub(super) const MANIFEST: &str = "manifest.json";
 pub(super) const STARTED: &str = "started.json";
 pub(super) const CHECKSUM_MISMATCH: &str = "its checksum does not match";
 const FORMAT: &str = "annulet-backup";
-const VERSION: u32 = 1;
-/// Enough for about four million chunks.
-const MANIFEST_BYTES_MAX: u64 = 1 << 30;
+pub(super) const VERSION: u32 = 2;
+/// Enough for about two million chunks.
+pub(super) const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 #[cfg(test)]
 mod tests {
@@ -307,7 +354,7 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_flipped_bit_is_refused() {
-        let (_, sealed) = seal(&json!({ "buckets": ["a", 1] })).unwrap();
+        let (_, sealed) = seal(VERSION, &json!({ "buckets": ["a", 1] })).unwrap();
         assert!(unseal::<Value>(&sealed).is_ok());
         for at in 0..sealed.len() {
             assert!(unseal::<Value>(&sealed[..at]).is_err(), "cut at {at}");
@@ -321,8 +368,8 @@ mod tests {
 
     #[test]
     fn a_later_version_is_not_called_corrupt() {
-        let later = br#"{"format": "annulet-backup", "version": 2}"#;
-        assert_eq!(unseal::<Value>(later), Err(Unreadable::Version(2)));
+        let later = br#"{"format": "annulet-backup", "version": 3}"#;
+        assert_eq!(unseal::<Value>(later), Err(Unreadable::Version(3)));
     }
 
     #[test]
@@ -341,7 +388,7 @@ mod tests {
                 "buckets": [{ "policy": policy, "chunks": [chunk] }],
             });
             *contents.pointer_mut(pointer).unwrap() = value;
-            let read = unseal::<Contents>(&seal(&contents).unwrap().1);
+            let read = unseal::<Contents>(&seal(1, &contents).unwrap().1);
             read.is_ok_and(|(_, contents)| contents.validate().is_ok())
         };
         assert!(check("/buckets/0/policy/name", json!("../any name")));

@@ -7,9 +7,10 @@ use crate::failure::Failure;
 use crate::{files, output};
 use clap::Args;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
-use object_store::prefix::PrefixStore;
+use object_store::path::Path;
 use object_store::{Certificate, ClientConfigKey, ClientOptions, ObjectStore};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Args, Debug, Default)]
@@ -27,11 +28,11 @@ pub(crate) struct S3Args {
 }
 
 pub(crate) struct S3 {
-    pub(super) objects: Box<dyn ObjectStore>,
+    pub(super) objects: Arc<dyn ObjectStore>,
     /// The same client, but its uploads have the checksum that Object Lock requires.
-    pub(super) checksummed: Box<dyn ObjectStore>,
+    pub(super) checksummed: Arc<dyn ObjectStore>,
     pub(super) retries: Retries,
-    pub(super) name: String,
+    pub(super) bucket: String,
     pub(super) secrets: Secrets,
 }
 
@@ -48,8 +49,8 @@ impl S3Args {
     }
 }
 
-/// Builds the client for `BUCKET/PREFIX`, without sending a request.
-pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<S3, Failure> {
+/// Builds the client for `BUCKET/PREFIX`, without sending a request. Also returns the prefix.
+pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<(S3, Path), Failure> {
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let name = name.into_string().ok()?;
         let value = value.into_string().ok()?;
@@ -70,15 +71,16 @@ pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<S3, Fai
             Failure::usage(format!("invalid S3 settings: {}", secrets.describe(&error)))
                 .advise("check the AWS_ variables; AWS_CA_BUNDLE names a file of CA certificates")
         })?;
-        Ok::<_, Failure>(Box::new(PrefixStore::new(client, prefix.clone())))
+        Ok::<_, Failure>(Arc::new(client))
     };
-    Ok(S3 {
+    let s3 = S3 {
         objects: build(builder.clone())?,
         checksummed: build(builder.with_checksum_algorithm(Checksum::SHA256))?,
         retries,
-        name: format!("s3://{location}"),
+        bucket: bucket.to_owned(),
         secrets,
-    })
+    };
+    Ok((s3, prefix))
 }
 
 impl Secrets {
@@ -122,7 +124,7 @@ impl Secrets {
 }
 
 /// Errors do not repeat the location, which may hold keys by mistake.
-fn split(location: &str) -> Result<(&str, object_store::path::Path), Failure> {
+fn split(location: &str) -> Result<(&str, Path), Failure> {
     let invalid = |what: &str| {
         Failure::usage(format!("the S3 location has an invalid {what}")).advise(
             "pass s3://BUCKET/PREFIX, with the server in --s3-endpoint and the keys in \
@@ -133,7 +135,7 @@ fn split(location: &str) -> Result<(&str, object_store::path::Path), Failure> {
     if !is_name(bucket) {
         return Err(invalid("bucket name"));
     }
-    let prefix = object_store::path::Path::parse(prefix).map_err(|_| invalid("prefix"))?;
+    let prefix = Path::parse(prefix).map_err(|_| invalid("prefix"))?;
     Ok((bucket, prefix))
 }
 

@@ -1,106 +1,99 @@
-//! The place where a backup's files are: a directory, or a prefix in S3.
+//! Reads and writes the files of a backup, in a directory or in S3.
 
 use super::chunk::DATA;
-use super::manifest::{MANIFEST, STARTED};
+use super::location::Location;
+use super::manifest::{MANIFEST, STARTED, Sha256};
+use super::plan;
 use super::receipts::RECEIPTS;
-use super::s3::retry::{Retries, has_code, is_busy, status};
-use super::s3::{self, S3, S3Args, Secrets};
+use super::s3::Secrets;
+use super::s3::retry::{has_code, is_busy, status};
+use super::tags::{KEEP, TAGS};
 use crate::failure::Failure;
 use crate::output;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::prefix::PrefixStore;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::{fmt, io};
 
-/// A location from the command line. Parsing it creates nothing and contacts no server.
-pub(crate) enum Location {
-    Directory(PathBuf),
-    S3(S3),
-}
-
 pub(crate) struct Store {
+    pub(super) location: Location,
     objects: Box<dyn ObjectStore>,
     /// Uploads to S3 once the server has asked for checksums.
     checksummed: Option<Box<dyn ObjectStore>>,
     needs_checksums: Cell<bool>,
-    retries: Retries,
-    name: String,
-    secrets: Secrets,
-    directory: Option<PathBuf>,
     /// Keeps other backups out of the directory.
     _lock: Option<File>,
 }
 
-impl Location {
-    pub(crate) fn parse(argument: &Path, flags: &S3Args, json: bool) -> Result<Self, Failure> {
-        let text = argument.to_string_lossy();
-        let url = text.split_once("://");
-        match url.filter(|(scheme, _)| !scheme.contains('/')) {
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
-                s3::open(rest, flags, json).map(Self::S3)
-            }
-            // The rest of the URL may hold a password.
-            Some((scheme, _)) => Err(Failure::usage(format!(
-                "locations that start with {scheme}:// are not supported"
-            ))
-            .advise("pass a directory or s3://BUCKET/PREFIX; --s3-endpoint names an S3 server")),
-            None if text == "-" => Err(Failure::usage("a backup cannot be piped")
-                .advise("pass a directory or s3://BUCKET/PREFIX")),
-            None if flags.is_used() => Err(Failure::usage(format!(
-                "the --s3 flags do not apply to the directory {text}"
-            ))
-            .advise("pass the location as s3://BUCKET/PREFIX")),
-            None => Ok(Self::Directory(argument.to_owned())),
-        }
-    }
+/// The names directly within a location, without symbolic links.
+#[derive(Default)]
+pub(super) struct Children {
+    pub(super) files: Vec<String>,
+    pub(super) directories: Vec<String>,
 }
 
 impl Store {
     pub(crate) fn open(location: Location) -> Result<Self, Failure> {
-        match location {
-            Location::S3(s3) => Ok(Self {
-                checksummed: Some(s3.checksummed),
-                retries: s3.retries,
-                secrets: s3.secrets,
-                ..Self::new(s3.objects, s3.name, None)
-            }),
-            Location::Directory(path) => {
-                fs::read_dir(&path).map_err(|error| Failure::unreadable(&path, &error))?;
-                let files = LocalFileSystem::new_with_prefix(&path)
-                    .map_err(|error| Failure::unreadable(&path, &io::Error::other(error)))?;
-                let files = files.with_fsync(true).with_automatic_cleanup(true);
-                let name = path.display().to_string();
-                Ok(Self::new(Box::new(files), name, Some(path)))
+        let (objects, checksummed): (Box<dyn ObjectStore>, _) = match &location {
+            Location::S3(s3, prefix) => {
+                let within = |objects| -> Box<dyn ObjectStore> {
+                    Box::new(PrefixStore::new(Arc::clone(objects), prefix.clone()))
+                };
+                (within(&s3.objects), Some(within(&s3.checksummed)))
             }
-        }
-    }
-
-    fn new(objects: Box<dyn ObjectStore>, name: String, directory: Option<PathBuf>) -> Self {
-        Self {
-            objects,
-            checksummed: None,
-            needs_checksums: Cell::new(false),
-            retries: Retries::default(),
-            name,
-            secrets: Secrets::default(),
-            directory,
-            _lock: None,
-        }
-    }
-
-    /// Creates and locks a directory. From here on, the files of this process are private.
-    pub(super) fn open_for_writing(location: Location) -> Result<Self, Failure> {
-        let Location::Directory(path) = &location else {
-            return Self::open(location);
+            Location::Directory(path) => {
+                fs::read_dir(path).map_err(|error| Failure::unreadable(path, &error))?;
+                let files = LocalFileSystem::new_with_prefix(path)
+                    .map_err(|error| Failure::unreadable(path, &io::Error::other(error)))?;
+                let files = files.with_fsync(true).with_automatic_cleanup(true);
+                (Box::new(files), None)
+            }
         };
-        // `object_store` has no setting for permissions.
-        rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-        let opened = create_directory(path).and_then(|()| File::open(path));
-        let lock = opened.map_err(|error| Failure::unwritable(path, &error))?;
+        Ok(Self {
+            location,
+            objects,
+            checksummed,
+            needs_checksums: Cell::new(false),
+            _lock: None,
+        })
+    }
+
+    /// Like [`Store::open`], but returns `None` for a directory that does not exist.
+    pub(super) fn find(location: Location) -> Result<Option<Self>, Failure> {
+        match &location {
+            Location::Directory(path) if matches!(path.try_exists(), Ok(false)) => Ok(None),
+            Location::Directory(_) | Location::S3(..) => Self::open(location).map(Some),
+        }
+    }
+
+    pub(super) fn child(&self, name: &str) -> Result<Option<Self>, Failure> {
+        Self::find(self.location.child(name)?)
+    }
+
+    /// Creates a directory that several processes write to. From here on, the files of this process
+    /// are private.
+    pub(super) fn open_shared(location: Location) -> Result<Self, Failure> {
+        if let Location::Directory(path) = &location {
+            // `object_store` has no setting for permissions.
+            rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+            create_directory(path).map_err(|error| Failure::unwritable(path, &error))?;
+        }
+        Self::open(location)
+    }
+
+    /// Like [`Store::open_shared`], and locks the directory.
+    pub(super) fn open_for_writing(location: Location) -> Result<Self, Failure> {
+        let store = Self::open_shared(location)?;
+        let Some(path) = store.directory() else {
+            return Ok(store);
+        };
+        let lock = File::open(path).map_err(|error| Failure::unwritable(path, &error))?;
         // Some network file systems have no locks. Concurrent backups are then as safe as in S3.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             let why = format!("another backup is writing to {}", path.display());
@@ -108,8 +101,15 @@ impl Store {
         }
         Ok(Self {
             _lock: Some(lock),
-            ..Self::open(location)?
+            ..store
         })
+    }
+
+    pub(super) fn directory(&self) -> Option<&Path> {
+        match &self.location {
+            Location::Directory(path) => Some(path),
+            Location::S3(..) => None,
+        }
     }
 
     /// The contents of a file, or `None` if it does not exist.
@@ -148,50 +148,106 @@ impl Store {
 
     /// Like [`Store::write`], but fails if another backup has written the file.
     pub(super) async fn create(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
-        // A local conditional put needs hard links, which not every file system has.
-        if self.directory.is_none() {
-            match self.put(file, &bytes, PutMode::Create).await {
-                Ok(()) => return Ok(()),
-                // The server does not support conditional writes.
-                Err(error) if status(&error) == Some(501) => {}
-                Err(Error::AlreadyExists { .. } | Error::NotImplemented { .. }) => {}
-                Err(error) => return Err(self.failed("write", file, &error)),
-            }
+        if self.try_create(file, bytes).await? {
+            return Ok(());
+        }
+        let why = format!("another backup wrote to {self} at the same time");
+        Err(Failure::failed(why).advise("give each backup its own destination"))
+    }
+
+    /// Writes a file unless it exists. Returns whether it has these contents.
+    pub(super) async fn try_create(&self, file: &str, bytes: Bytes) -> Result<bool, Failure> {
+        match self.put(file, &bytes, PutMode::Create).await {
+            Ok(()) => return Ok(true),
+            // The server does not support conditional writes.
+            Err(error) if status(&error) == Some(501) => {}
+            Err(Error::AlreadyExists { .. } | Error::NotImplemented { .. }) => {}
+            // A local conditional put needs hard links, which not every file system has.
+            Err(_) if self.directory().is_some() => {}
+            Err(error) => return Err(self.failed("write", file, &error)),
         }
         // The file may be from an attempt of this request whose response was lost.
         match self.read(file, bytes.len() as u64 + (1 << 20)).await? {
-            None => self.write(file, bytes).await,
-            Some(found) if found == bytes => Ok(()),
-            Some(_) => Err(Failure::failed(format!(
-                "another backup wrote to {self} at the same time"
-            ))
-            .advise("give each backup its own destination")),
+            None => self.write(file, bytes).await.map(|()| true),
+            Some(found) => Ok(found == bytes),
         }
     }
 
-    /// The files in a directory of the backup.
+    /// The files in a directory of the backup, the least recently written first.
     pub(super) async fn list(&self, directory: &str) -> Result<Vec<String>, Failure> {
         let files = self.retry(async || {
             let found = self.objects.list(Some(&directory.into()));
-            let files = found.map_ok(|file| file.location.to_string());
-            files.try_collect().await
+            let dated = |file: ObjectMeta| (file.last_modified, file.location.to_string());
+            found.map_ok(dated).try_collect::<Vec<_>>().await
         });
         let files = files.await;
-        files.map_err(|error| self.failed("list", directory, &error))
+        let mut files = files.map_err(|error| self.failed("list", directory, &error))?;
+        files.sort();
+        Ok(files.into_iter().map(|(_, file)| file).collect())
     }
 
+    pub(super) async fn children(&self) -> Result<Children, Failure> {
+        let mut children = Children::default();
+        let Some(directory) = self.directory() else {
+            let found = self.retry(async || self.objects.list_with_delimiter(None).await);
+            let found = found.await;
+            let found = found.map_err(|error| self.failed("list", "the files", &error))?;
+            let files = found.objects.iter().map(|file| file.location.to_string());
+            children.files.extend(files);
+            let prefixes = found.common_prefixes.iter().map(ToString::to_string);
+            children.directories.extend(prefixes);
+            return Ok(children);
+        };
+        let unreadable = |error| Failure::unreadable(directory, &error);
+        for entry in fs::read_dir(directory).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let kind = entry.file_type().map_err(unreadable)?;
+            match entry.file_name().into_string() {
+                Ok(name) if kind.is_file() => children.files.push(name),
+                Ok(name) if kind.is_dir() && name != LOST_FOUND => children.directories.push(name),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(children)
+    }
+
+    /// Deletes those of the files that exist.
     pub(super) async fn delete(&self, files: Vec<String>) -> Result<(), Failure> {
         let deleted = self.retry(async || {
             let paths = stream::iter(files.clone()).map(|file| Ok(file.into()));
-            let deleted = self.objects.delete_stream(paths.boxed());
-            deleted.try_for_each(|_| async { Ok(()) }).await
+            let mut deleted = self.objects.delete_stream(paths.boxed());
+            while let Some(result) = deleted.next().await {
+                match result {
+                    Ok(_) | Err(Error::NotFound { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
         });
         let deleted = deleted.await;
-        deleted.map_err(|error| self.failed("delete", "the temporary files", &error))
+        deleted.map_err(|error| self.failed("delete", "files", &error))
+    }
+
+    /// The files that a backup has written to its subdirectories.
+    pub(super) async fn contents(&self) -> Result<Vec<String>, Failure> {
+        let mut contents = Vec::new();
+        for directory in DIRECTORIES {
+            let is_ours = |file: &String| {
+                let name = file
+                    .strip_prefix(directory)
+                    .and_then(|name| name.strip_prefix('/'));
+                name.and_then(|name| name.split_once('.'))
+                    .is_some_and(|(stem, extension)| {
+                        Sha256::try_from(stem.to_owned()).is_ok() && EXTENSIONS.contains(&extension)
+                    })
+            };
+            contents.extend(self.list(directory).await?.into_iter().filter(is_ours));
+        }
+        Ok(contents)
     }
 
     pub(super) async fn is_empty(&self) -> Result<bool, Failure> {
-        let Some(directory) = &self.directory else {
+        let Some(directory) = self.directory() else {
             // Consoles create a folder as an empty object with the folder's name.
             let first = self.retry(async || {
                 let files = self.objects.list(None);
@@ -205,7 +261,8 @@ impl Store {
         let unreadable = |error| Failure::unreadable(directory, &error);
         for entry in fs::read_dir(directory).map_err(unreadable)? {
             let name = entry.map_err(unreadable)?.file_name();
-            if name != "lost+found" && staged_for(&name.to_string_lossy()) != Some(STARTED) {
+            let is_first = |file| file == STARTED || plan::is_file(file);
+            if name != LOST_FOUND && !staged_for(&name.to_string_lossy()).is_some_and(is_first) {
                 return Ok(false);
             }
         }
@@ -214,10 +271,10 @@ impl Store {
 
     /// Removes the partial files that a killed backup left in a directory.
     pub(super) fn remove_staged_files(&self) {
-        let Some(root) = &self.directory else {
+        let Some(root) = self.directory() else {
             return;
         };
-        for directory in ["", DATA, RECEIPTS] {
+        for directory in DIRECTORIES.into_iter().chain([""]) {
             let entries = fs::read_dir(root.join(directory)).into_iter().flatten();
             for entry in entries.flatten() {
                 let is_ours = |file| !directory.is_empty() || [STARTED, MANIFEST].contains(&file);
@@ -225,6 +282,15 @@ impl Store {
                     // A file that stays only wastes space.
                     fs::remove_file(entry.path()).ok();
                 }
+            }
+        }
+    }
+
+    /// Removes the directory, unless it holds any file.
+    pub(super) fn remove_if_empty(&self) {
+        if let Some(root) = self.directory() {
+            for directory in DIRECTORIES.into_iter().chain([""]) {
+                fs::remove_dir(root.join(directory)).ok();
             }
         }
     }
@@ -254,7 +320,10 @@ impl Store {
     }
 
     async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
-        self.retries.run(attempt, &self.secrets).await
+        match &self.location {
+            Location::S3(s3, _) => s3.retries.run(attempt, &s3.secrets).await,
+            Location::Directory(_) => attempt().await,
+        }
     }
 
     fn failed(&self, verb: &str, file: &str, error: &Error) -> Failure {
@@ -262,9 +331,12 @@ impl Store {
             let why = format!("the S3 bucket of {self} does not exist ({NO_BUCKET})");
             return Failure::failed(why).advise("check the bucket's name and the S3 endpoint");
         }
-        let why = self.secrets.describe(error);
+        let why = match &self.location {
+            Location::S3(s3, _) => s3.secrets.describe(error),
+            Location::Directory(_) => Secrets::default().describe(error),
+        };
         Failure::failed(format!("cannot {verb} {file} in {self}: {why}")).advise(
-            match self.directory {
+            match self.directory() {
                 Some(_) => "check the permissions and the free space, then run the command again",
                 None if is_busy(error) => "run the command again later, or with a lower --parallel",
                 None => {
@@ -277,7 +349,7 @@ impl Store {
 
 impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
+        self.location.fmt(f)
     }
 }
 
@@ -303,3 +375,6 @@ fn asks_for_checksum(error: &Error) -> bool {
 }
 
 const NO_BUCKET: &str = "NoSuchBucket";
+const LOST_FOUND: &str = "lost+found";
+const DIRECTORIES: [&str; 4] = [RECEIPTS, DATA, TAGS, KEEP];
+const EXTENSIONS: [&str; 4] = ["json", "zst", "zst.age", "bin"];

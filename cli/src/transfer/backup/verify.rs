@@ -1,16 +1,15 @@
-//! Reading chunks and checking them against the manifest.
+//! Checks the chunks of a backup against its manifest.
 
 use super::chunk::{Chunk, Record};
-use super::compute;
+use super::complete::Backup;
 use super::manifest::Policy;
-use super::store::Store;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 /// Checks the chunks, and passes the records of each to `inspect`.
 pub(crate) async fn run(
-    store: &Store,
+    backup: &Backup,
     chunks: &[(&Policy, &Chunk)],
     parallel: u8,
     json: bool,
@@ -18,14 +17,15 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let length = chunks.iter().map(|(_, chunk)| chunk.raw_bytes).sum();
     let progress = Progress::start("keys verified", Some(length), json);
-    let reads = stream::iter(chunks)
-        .map(|&(policy, chunk)| async move { (policy, chunk, read(store, policy, chunk).await) });
+    let reads = stream::iter(chunks).map(|&(policy, chunk)| async move {
+        (policy, chunk, backup.records(policy, chunk).await)
+    });
     let mut reads = reads.buffer_unordered(parallel.into());
     let mut keys = 0;
     let mut position = 0;
     while let Some((policy, chunk, records)) = reads.next().await {
         inspect(policy, chunk, records?);
-        keys += chunk.keys;
+        keys += chunk.saved_keys();
         position += chunk.raw_bytes;
         progress.done(keys, position);
     }
@@ -33,18 +33,15 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// The records of a chunk, if it is intact.
-pub(crate) async fn read(
-    store: &Store,
-    policy: &Policy,
-    chunk: &Chunk,
-) -> Result<Vec<Record>, Failure> {
-    let file = chunk.file();
-    let corrupt = |why: &str| store.corrupt(&format!("{file} of bucket {}", policy.name), why);
-    let stored = store.read(&file, chunk.stored_bytes).await?;
-    let stored = stored.ok_or_else(|| corrupt("the file is missing"))?;
-    let chunk = chunk.clone();
-    let mode = policy.mode;
-    let records = compute(move || chunk.decode(stored, mode)).await?;
-    records.map_err(|why| corrupt(&why))
+/// Also checks the tags, which a restore does not need.
+pub(super) async fn everything(
+    backup: &Backup,
+    chunks: &[(&Policy, &Chunk)],
+    parallel: u8,
+    json: bool,
+) -> Result<(), Failure> {
+    run(backup, chunks, parallel, json, |_, _, _| ()).await?;
+    let reads = stream::iter(chunks).map(|&(policy, chunk)| backup.tags(policy, chunk));
+    let reads = reads.buffer_unordered(parallel.into());
+    reads.try_for_each(|_| async { Ok(()) }).await
 }

@@ -15,13 +15,17 @@ use crate::pages::Pages;
 use crate::seeds;
 use crate::transfer::backup::RequestArgs;
 use crate::transfer::backup::chunk::{Chunk, Record};
-use crate::transfer::backup::manifest::{Manifest, SavedBucket, Sha256, hexadecimal};
+use crate::transfer::backup::complete::Backup;
+use crate::transfer::backup::manifest::{SavedBucket, Sha256, hexadecimal};
 use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
 use annulet_protocol::limits::BUCKETS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::HashMap;
 use std::ops::AddAssign;
+
+/// The start of the name of a journal's bucket.
+pub(in crate::transfer) const JOURNAL_PREFIX: &str = "annulet-restore-";
 
 pub(super) struct Journal<'a> {
     client: &'a Client,
@@ -50,16 +54,16 @@ impl<'a> Journal<'a> {
     /// Reads the journal of an interrupted restore of the same buckets and keys, if there is one.
     pub(super) async fn load(
         client: &'a Client,
-        manifest: &Manifest,
+        backup: &Backup,
         buckets: &[&SavedBucket],
         args: &RestoreArgs,
     ) -> Result<Self, Failure> {
         let names: Vec<_> = buckets.iter().map(|bucket| &bucket.policy.name).collect();
-        let mut identity = json!([manifest.sha256, names, args.rename]).to_string();
+        let mut identity = json!([backup.sha256, names, args.rename]).to_string();
         if args.keys.is_partial() {
             identity += &json!([args.keys.identity(), args.overwrite]).to_string();
         }
-        let name = format!("annulet-restore-{:.16}", Sha256::of(identity.as_bytes()));
+        let name = format!("{JOURNAL_PREFIX}{:.16}", Sha256::of(identity.as_bytes()));
         let mut journal = Self {
             client,
             requests: args.requests,
@@ -83,6 +87,10 @@ impl<'a> Journal<'a> {
             }
         }
         Ok(journal)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.exists
     }
 
     pub(super) async fn create(
@@ -225,7 +233,7 @@ pub(super) fn record_name(target: &Target<'_>, chunk: &Chunk, position: usize) -
 
 fn key(target: &Target<'_>, chunk: &Chunk) -> String {
     let claim = target.claim.as_deref().unwrap_or_default();
-    format!("{claim}/{}", chunk.sha256)
+    format!("{claim}/{}", chunk.id())
 }
 
 fn quota_key(bucket_number: u32) -> String {

@@ -6,7 +6,7 @@
 use super::target::Target;
 use crate::commands::space::shortages;
 use crate::failure::Failure;
-use crate::transfer::backup::chunk::{Chunk, Record};
+use crate::transfer::backup::chunk::Chunk;
 use crate::transfer::space::{FREE_BYTES, RECORD_BYTES};
 use annulet::Client;
 use annulet::admin::disks;
@@ -26,12 +26,11 @@ struct Size {
 }
 
 impl Sizes {
-    pub(super) fn add(&mut self, bucket: &str, chunk: &Chunk, records: &[Record]) {
-        let bytes = records.iter().map(Record::bytes).sum::<usize>() as u64;
+    pub(super) fn add(&mut self, bucket: &str, chunk: &Chunk, keys: u64, bytes: u64) {
         let ratio = chunk.stored_bytes as f64 / chunk.raw_bytes.max(1) as f64;
         let size = self.0.entry(bucket.to_owned()).or_default();
         size.bytes += bytes;
-        size.disk_bytes += bytes as f64 * ratio + (records.len() as u64 * RECORD_BYTES) as f64;
+        size.disk_bytes += bytes as f64 * ratio + (keys * RECORD_BYTES) as f64;
     }
 
     /// Fails if a node would run out of space.

@@ -40,6 +40,7 @@ pub(super) async fn plan<'a>(
 ) -> Result<Vec<Target<'a>>, Failure> {
     let view = client.newest_view().await?;
     let is_partial = args.keys.is_partial();
+    let is_shard = args.transfer.shard.is_some();
     let mut targets = Vec::new();
     for &saved in buckets {
         let policy = Policy {
@@ -60,13 +61,21 @@ pub(super) async fn plan<'a>(
         };
         if let Some(existing) = &target.existing {
             target.holds_data = is_partial || holds_data(client, existing, args).await?;
-            // A bucket that was cleared since an earlier run needs all of its chunks again.
+            // A bucket that was cleared since an earlier run needs all of its chunks again. Shards
+            // leave that to the last step, because their bucket starts empty.
             let claim = journal.earlier_claim(existing.number);
-            target.claim = claim.filter(|_| target.holds_data);
+            target.claim = claim.filter(|_| target.holds_data || is_shard);
             // An empty bucket gets the saved limit, and a limit that was set since then stays.
             if target.holds_data && view.size_limit(existing.number).is_none() {
                 target.suspended_quota = journal.earlier_quota(existing.number);
             }
+        }
+        let is_claimed = target.claim.is_some() || saved.chunks.is_empty();
+        if is_shard && !args.dry_run && !(journal.exists() && is_claimed) {
+            return Err(
+                Failure::usage("this restore has not been prepared, or is complete")
+                    .advise("first run the same command once with --prepare in place of --shard"),
+            );
         }
         target.check(&view, args.overwrite || is_partial)?;
         targets.push(target);

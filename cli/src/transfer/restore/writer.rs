@@ -43,7 +43,10 @@ impl<'a> Writer<'a> {
             requests: args.requests,
             is_dry_run: args.dry_run,
             progress,
-            guard: SpaceGuard::new(client, 1),
+            guard: SpaceGuard::new(
+                client,
+                args.transfer.shard.map_or(1, |shard| shard.count).into(),
+            ),
             is_replica_down: Cell::new(false),
         }
     }

@@ -4,6 +4,7 @@
 mod access;
 mod audit;
 mod auto_remove;
+mod backup;
 mod bucket_moves;
 mod buckets;
 mod burst;

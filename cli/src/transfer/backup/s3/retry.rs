@@ -42,7 +42,7 @@ impl Retries {
         }
     }
 
-    /// Repeats an operation after transient errors. No error of a local file is transient.
+    /// Repeats an operation after transient errors.
     pub(crate) async fn run<T>(
         &self,
         attempt: impl AsyncFn() -> Result<T, Error>,

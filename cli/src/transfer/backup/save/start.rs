@@ -1,0 +1,259 @@
+//! Decides whether a backup starts, resumes or starts again.
+
+use super::level::covers;
+use super::{Job, SaveArgs};
+use crate::failure::Failure;
+use crate::output;
+use crate::transfer::backup::base::Base;
+use crate::transfer::backup::manifest::{Header, MANIFEST, Manifest, STARTED, seal, unseal};
+use crate::transfer::backup::plan::{self, Plan, Terms};
+use crate::transfer::backup::receipts::{self, FILE_BYTES_MAX, Receipts, is_stale, occupied};
+use crate::transfer::backup::span::Shard;
+use crate::transfer::backup::store::Store;
+use crate::transfer::backup::timestamp;
+use annulet::Level;
+use annulet::admin::View;
+
+/// A backup or a shard that is in progress.
+pub(super) struct Run {
+    pub(super) store: Store,
+    pub(super) header: Header,
+    /// `None` unless the run resumes an earlier one.
+    pub(super) receipts: Option<Receipts>,
+}
+
+pub(super) enum Opened {
+    Running(Run),
+    /// An earlier run has finished the shard.
+    Finished(Store, Manifest),
+}
+
+impl Job<'_> {
+    /// The base that the flags ask for.
+    pub(super) async fn choose_base(&self, header: &Header) -> Result<Option<Base>, Failure> {
+        match (&self.base, self.args.full_every) {
+            (Some(base), _) => {
+                let named = Base::named(base.clone(), &self.destination, header, self.span());
+                named.await.map(Some)
+            }
+            (None, Some(every)) => {
+                Base::newest(&self.destination, header, every, self.span()).await
+            }
+            (None, None) => Ok(None),
+        }
+    }
+
+    pub(super) async fn open_whole(&self, wanted: Header, view: &View) -> Result<Run, Failure> {
+        let store = Store::open_for_writing(self.destination.clone())?;
+        // A GET first: unlike a HEAD, it brings the reason if S3 refuses it.
+        let found = store.read(STARTED, FILE_BYTES_MAX).await?;
+        if store.size(MANIFEST).await?.is_some() {
+            return Err(occupied(&store, "already holds a backup"));
+        }
+        let earlier = match found.as_deref().map(unseal::<Header>) {
+            None => return begin(store, wanted).await,
+            Some(Ok((_, earlier))) if earlier.shard.is_none() => earlier,
+            Some(_) => {
+                return Err(occupied(
+                    &store,
+                    "holds an incomplete backup that cannot be resumed",
+                ));
+            }
+        };
+        if !earlier.has_cluster_of(&wanted) {
+            return Err(occupied(
+                &store,
+                "holds an incomplete backup of another cluster",
+            ));
+        }
+        if let Some(flag) = differing_flag(&earlier, &wanted, self.args) {
+            return self
+                .begin_again(store, wanted, &format!("had another {flag}"))
+                .await;
+        }
+        let progress_ms = receipts::progress_ms(&store).await?;
+        if is_stale(progress_ms) && !self.args.resume {
+            let why = format!("has made no progress since {}", timestamp(progress_ms));
+            return self.begin_again(store, wanted, &why).await;
+        }
+        self.resume(store, earlier, wanted, view).await
+    }
+
+    /// Agrees on a plan with the other shards.
+    pub(super) async fn join(
+        &self,
+        shard: Shard,
+        header: Header,
+        buckets: Vec<u32>,
+    ) -> Result<Plan, Failure> {
+        let root = Store::open_shared(self.destination.clone())?;
+        let wanted = Terms {
+            header,
+            shards: shard.count,
+            selection: self.transfer.selection.sorted(),
+            buckets,
+        };
+        let plan = Plan::join(&root, &wanted, self.args.resume).await?;
+        let flag = if plan.terms.shards != wanted.shards {
+            Some("number of shards")
+        } else if plan.terms.selection != wanted.selection {
+            Some("--bucket or --exclude-bucket")
+        } else {
+            differing_flag(&plan.terms.header, &wanted.header, self.args)
+        };
+        match flag {
+            None => Ok(plan),
+            Some(flag) => Err(Failure::usage(format!(
+                "the backup in {root} was started with another {flag}"
+            ))
+            .advise("give all shards the same flags, or choose a new destination")),
+        }
+    }
+
+    pub(super) async fn open_shard(
+        &self,
+        shard: Shard,
+        plan: &Plan,
+        view: &View,
+    ) -> Result<Opened, Failure> {
+        let store = Store::open_for_writing(self.destination.child(&shard.directory())?)?;
+        let wanted = Header {
+            started_at_ms: crate::transfer::backup::now_ms(),
+            shard: Some(shard),
+            plan: Some(plan.sha256.clone()),
+            ..plan.terms.header.clone()
+        };
+        let run = if let Some(manifest) = Manifest::find(&store).await? {
+            let is_planned = plan.includes(shard, &manifest.contents.header);
+            let mut buckets = manifest.contents.buckets.iter();
+            let is_weaker = buckets.any(|one| self.is_weaker(one.number, one.level, view));
+            if is_planned && !is_weaker {
+                return Ok(Opened::Finished(store, manifest));
+            }
+            let root = Store::open(self.destination.clone())?;
+            if plan::is_complete(&root).await? {
+                return Err(occupied(&root, "already holds a backup"));
+            }
+            store.delete(vec![MANIFEST.into()]).await?;
+            let why = if is_planned { WEAKER } else { "is stale" };
+            self.begin_again(store, wanted, why).await
+        } else {
+            let found = store.read(STARTED, FILE_BYTES_MAX).await?;
+            match found.as_deref().map(unseal::<Header>) {
+                Some(Ok((_, earlier))) if plan.includes(shard, &earlier) => {
+                    self.resume(store, earlier, wanted, view).await
+                }
+                None if store.is_empty().await? => begin(store, wanted).await,
+                Some(_) | None => self.begin_again(store, wanted, "is stale").await,
+            }
+        };
+        run.map(Opened::Running)
+    }
+
+    /// Whether a bucket was read at a level that can miss writes that this run would see.
+    fn is_weaker(&self, number: Option<u32>, level: Option<Level>, view: &View) -> bool {
+        let bucket = number.and_then(|number| view.bucket(number));
+        let levels = level.zip(bucket.and_then(|bucket| self.level(bucket)));
+        !self.args.resume && levels.is_some_and(|(used, wanted)| !covers(used, wanted))
+    }
+
+    async fn resume(
+        &self,
+        store: Store,
+        earlier: Header,
+        wanted: Header,
+        view: &View,
+    ) -> Result<Run, Failure> {
+        let mut receipts = receipts::load(&store).await?;
+        receipts.retain(|start, _| start.started_at_ms == earlier.started_at_ms);
+        let mut saved = receipts.values();
+        if saved.any(|one| self.is_weaker(Some(one.start.bucket_number), one.level, view)) {
+            return self.begin_again(store, wanted, WEAKER).await;
+        }
+        store.remove_staged_files();
+        let started = timestamp(earlier.started_at_ms);
+        self.say(&format!(
+            "note: resuming the backup that started at {started}"
+        ));
+        Ok(Run {
+            store,
+            header: earlier,
+            receipts: Some(receipts),
+        })
+    }
+
+    async fn begin_again(&self, store: Store, header: Header, why: &str) -> Result<Run, Failure> {
+        self.say(&format!(
+            "note: starting again, because the backup in {store} {why}"
+        ));
+        let leftovers = store.contents().await?;
+        // A run that is still writing sees this before it would write its manifest.
+        store
+            .write(STARTED, seal(header.version(), &header)?.1.into())
+            .await?;
+        if store.size(MANIFEST).await?.is_some() {
+            return Err(occupied(&store, "already holds a backup"));
+        }
+        if let Err(failure) = store.delete(leftovers).await {
+            self.warn(format!("the files of an earlier run remain: {failure}"));
+        }
+        store.remove_staged_files();
+        Ok(Run {
+            store,
+            header,
+            receipts: None,
+        })
+    }
+
+    fn say(&self, note: &str) {
+        if !self.json {
+            output::note(note);
+        }
+    }
+}
+
+impl Run {
+    /// Fails if another process has started the backup again, and may have deleted its files.
+    pub(super) async fn check_ownership(&self) -> Result<(), Failure> {
+        let found = self.store.read(STARTED, FILE_BYTES_MAX).await?;
+        match found.as_deref().map(unseal::<Header>) {
+            Some(Ok((_, current))) if current != self.header => Err(superseded(&self.store)),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+pub(super) fn superseded(store: &Store) -> Failure {
+    Failure::failed(format!(
+        "another process has started the backup in {store} again"
+    ))
+    .advise("wait for it, or run the same command again")
+}
+
+async fn begin(store: Store, header: Header) -> Result<Run, Failure> {
+    if !store.is_empty().await? {
+        return Err(occupied(&store, "is not empty"));
+    }
+    store
+        .create(STARTED, seal(header.version(), &header)?.1.into())
+        .await?;
+    store.remove_staged_files();
+    Ok(Run {
+        store,
+        header,
+        receipts: None,
+    })
+}
+
+/// The flag that rules out adding to the `earlier` run. With `--full-every`, its base stands.
+fn differing_flag(earlier: &Header, wanted: &Header, args: &SaveArgs) -> Option<&'static str> {
+    if earlier.recipients != wanted.recipients {
+        Some("--recipient")
+    } else if earlier.base != wanted.base && args.full_every.is_none() {
+        Some("--base")
+    } else {
+        None
+    }
+}
+
+const WEAKER: &str = "was read at a weaker level";
