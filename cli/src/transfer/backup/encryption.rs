@@ -1,4 +1,8 @@
 //! Encrypts chunks to public keys, in the `age` format.
+#![expect(
+    deprecated,
+    reason = "distributions ship an `age` tool without post-quantum keys"
+)]
 
 use crate::failure::Failure;
 use crate::files;

@@ -1,4 +1,5 @@
 //! Encrypted backups. The tests in `tests/deploy` open a chunk with the `age` tool.
+#![expect(deprecated, reason = "backups use X25519 keys")]
 
 use super::*;
 use age::secrecy::ExposeSecret;

@@ -16,8 +16,8 @@ use annulet_ring::metadata::{apply, propose_join, propose_member};
 use annulet_ring::placement::replicas::{current_lists, next_lists};
 use annulet_ring::rebalance::controller::{Controller, Effect, Look, limits};
 use annulet_ring::rebalance::reconcile;
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::SeedableRng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
