@@ -20,11 +20,12 @@ libraries=() probe=()
 own=false
 
 case $program in
-buildah | chromium | lintian | mmdebstrap) source=debian package=$program ;;
+buildah | chromium | lintian | mmdebstrap | zstd) source=debian package=$program ;;
 aarch64-linux-gnu-gcc)
     source=debian package=gcc-aarch64-linux-gnu libraries=(libc6-dev-arm64-cross)
     ;;
 ip) source=debian package=iproute2 ;;
+age | age-keygen) source=debian package=age ;;
 etcd) source=debian package=etcd-server ;;
 # Installing this package would register an emulator with the kernel.
 qemu-aarch64-static) source=unpacked package=qemu-user-static ;;

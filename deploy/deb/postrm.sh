@@ -3,7 +3,8 @@
 set -e
 
 if [ "$1" = purge ]; then
-    rm -f /etc/systemd/system/multi-user.target.wants/annulet.service
+    rm -f /etc/systemd/system/multi-user.target.wants/annulet.service \
+        /etc/systemd/system/timers.target.wants/annulet-backup.timer
 fi
 if [ -d /run/systemd/system ]; then
     systemctl --system daemon-reload || true

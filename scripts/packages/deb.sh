@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# annulet_VERSION_ARCH.deb: the binary, its systemd unit, man pages and shell completions.
+# annulet_VERSION_ARCH.deb: the binary, its systemd units, man pages and shell completions.
 # DEBFULLNAME and DEBEMAIL name the maintainer; Debian requires one, so the default is a placeholder.
 set -euo pipefail
 # shellcheck source=scripts/packages/common.sh
@@ -20,7 +20,9 @@ add() { # mode destination, with the contents on standard input
 
 copy_cli "$cli" --strip-unneeded --remove-section=.comment
 mkdir -p "$tree/etc/annulet"
-add 644 "$tree/lib/systemd/system/annulet.service" <"$sources/annulet.service"
+for unit in annulet.service annulet-backup.service annulet-backup.timer; do
+    add 644 "$tree/lib/systemd/system/$unit" <"$sources/$unit"
+done
 
 "$cli" generate man "$share/man/man1"
 gzip -9n "$share"/man/man1/*
@@ -62,7 +64,7 @@ Description: distributed key-value store
  bucket and per request. All nodes are alike, and clients reach the replicas
  directly.
  .
- This package contains the server, its systemd unit and the command-line tool.
+ This package contains the server, its systemd units and the command-line tool.
 CONTROL
 
 dpkg-deb --root-owner-group -Zxz --build "$tree" \

@@ -20,6 +20,7 @@ from typing import Any
 
 from harness import PATIENCE, ROOT, Build, execute, reserve_port, running
 
+CHART = str(ROOT / "deploy/helm/annulet")
 # The machine's disk may be small or nearly full.
 SMALL_DISK = {"disk_ballast_bytes": 0, "disk_reserve_bytes": 16 << 20, "disk_soft_percent": 100}
 

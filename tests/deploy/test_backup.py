@@ -2,197 +2,31 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
-import http.client
 import json
 import os
-import re
-import select
-import socket
-import socketserver
-import ssl
-import threading
-import time
-from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import annulet
 import annulet.sync
 import pytest
 
-from harness import PATIENCE, Cluster, execute, lay_out, reserve_port, running, substitute, wait_for
-
-MIB = 1 << 20
-KEY_ID = "backup-test"
-SECRET = "secret-of-the-backup-test"
-KEYS = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
-
-
-@dataclass
-class S3:
-    port: int
-    tls: ssl.SSLContext | None = None
-
-    @property
-    def endpoint(self):
-        return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.port}"
-
-    def request(self, method, path, body=b"", query=""):
-        """Sends a request with a version 4 signature, and returns the status and the body."""
-        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-        scope = f"{now[:8]}/us-east-1/s3/aws4_request"
-        digest = hashlib.sha256(body).hexdigest()
-        headers = {
-            "host": f"127.0.0.1:{self.port}",
-            "x-amz-content-sha256": digest,
-            "x-amz-date": now,
-        }
-        lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
-        canonical = "\n".join([method, path, query, lines, ";".join(headers), digest])
-        text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical.encode()).hexdigest()}"
-        key = f"AWS4{SECRET}".encode()
-        for part in [*scope.split("/"), text]:
-            key = hmac.digest(key, part.encode(), "sha256")
-        headers["authorization"] = (
-            f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, "
-            f"SignedHeaders={';'.join(headers)}, Signature={key.hex()}"
-        )
-        if self.tls:
-            connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=self.tls)
-        else:
-            connection = http.client.HTTPConnection("127.0.0.1", self.port)
-        with closing(connection):
-            connection.request(method, f"{path}?{query}", body, headers)
-            response = connection.getresponse()
-            return response.status, response.read()
-
-    def files(self, prefix):
-        _, body = self.request("GET", "/backups", query=f"prefix={prefix}%2F")
-        return re.findall(f"<Key>{prefix}/(.*?)</Key>", body.decode())
-
-
-@contextmanager
-def minio(program, root, certs=None):
-    """Starts MinIO with the bucket `backups`. With `certs`, it serves TLS as the peer `s3`."""
-    (root / "certs").mkdir(parents=True)
-    ports = ExitStack()
-    s3 = S3(reserve_port(ports))
-    if certs:
-        (root / "certs/public.crt").write_bytes((certs / "s3.pem").read_bytes())
-        (root / "certs/private.key").write_bytes((certs / "s3.key").read_bytes())
-        s3.tls = ssl.create_default_context(cafile=certs / "ca.pem")
-    env = {
-        "HOME": str(root),
-        "MINIO_ROOT_USER": KEY_ID,
-        "MINIO_ROOT_PASSWORD": SECRET,
-        "MINIO_UPDATE": "off",
-        "MINIO_BROWSER": "off",
-    }
-    command = [program, "server", str(root / "data"), "--certs-dir", str(root / "certs")]
-    command += ["--address", f"127.0.0.1:{s3.port}"]
-    with ports, running(command, root / "log", env) as process:
-
-        def created():
-            assert process.poll() is None, (root / "log.err").read_text()
-            with suppress(ConnectionError):
-                return s3.request("PUT", "/backups")[0] == 200
-
-        wait_for("MinIO", created)
-        yield s3
-
-
-@contextmanager
-def serving(server):
-    with server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_address[1]}"
-        finally:
-            server.shutdown()
-
-
-@contextmanager
-def stalling_proxy(s3, limit):
-    """Forwards `limit` bytes and then nothing. Yields its URL and an event for the stall."""
-    stalled = threading.Event()
-    forwarded = []
-
-    class Forward(socketserver.BaseRequestHandler):
-        def handle(self):
-            with socket.create_connection(("127.0.0.1", s3.port)) as upstream, suppress(OSError):
-                peers = {self.request: upstream, upstream: self.request}
-                while ready := select.select(list(peers), [], [], PATIENCE)[0]:
-                    if not (data := ready[0].recv(MIB)):
-                        return
-                    forwarded.append(len(data))
-                    if sum(forwarded) > limit:
-                        stalled.set()
-                    else:
-                        peers[ready[0]].sendall(data)
-
-    with serving(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Forward)) as url:
-        yield url, stalled
-
-
-@contextmanager
-def cluster(build, root, nodes, value_bytes_max=None):
-    lay_out(build, root, nodes, partitions=64)
-    if value_bytes_max:
-        line = f"value_bytes_max = {value_bytes_max}\n"
-        substitute(root / "cluster.toml", r"(?m)^value_bytes_max = .*\n", "")
-        substitute(root / "cluster.toml", r"\A", line)
-        for config in root.glob("node-*/server.toml"):
-            substitute(config, r"\Z", f"message_bytes = {9 * value_bytes_max}\n")
-    with Cluster(build, root) as started:
-        started.start(*started.addresses)
-        yield started
-
-
-def connect(nodes):
-    return annulet.sync.connect(profile=nodes.profile, timeout=PATIENCE)
-
-
-def contents(nodes):
-    """Every bucket's policy, and every key's siblings and expiry."""
-    found = {}
-    with connect(nodes) as client:
-        for policy in nodes.cli("bucket", "list")["buckets"]:
-            for field in ("number", "keys", "bytes", "headers"):
-                del policy[field]
-            entries = {}
-            for entry in client.bucket(policy["name"]).scan_entries():
-                digests = sorted(hashlib.sha256(value).digest() for value in entry.siblings)
-                entries[entry.key] = (digests, entry.expires_at)
-            found[policy["name"]] = (policy, entries)
-    return found
-
-
-def environment(nodes, variables):
-    """No AWS setting or proxy of the user may send a request anywhere else."""
-    inherited = nodes.build.env(nodes.profile).items()
-    return {k: v for k, v in inherited if not re.match(r"(?i)aws_|\w+_proxy$", k)} | variables
-
-
-def run(nodes, *args, endpoint=None, variables=KEYS, code=0):
-    """Returns the command's JSON result or error."""
-    flags = ["--s3-endpoint", endpoint] if endpoint else []
-    command = nodes.build.command("--json", *args, *flags)
-    done = execute(command, environment(nodes, variables), code)
-    for name in ("AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
-        assert variables.get(name, SECRET) not in done.stdout + done.stderr
-    return json.loads(done.stderr)["error"] if code else json.loads(done.stdout)
-
-
-def kill_midway(nodes, s3, limit, *args):
-    """Sends SIGKILL to a command once it has exchanged `limit` bytes with S3."""
-    with stalling_proxy(s3, limit) as (url, stalled):
-        command = nodes.build.command(*args, "--s3-endpoint", url, "--parallel", 1)
-        log = nodes.root / "killed"
-        with running(command, log, environment(nodes, KEYS)) as process:
-            wait_for("the stall", lambda: stalled.is_set() or process.poll() is not None)
-            assert process.poll() is None, log.with_suffix(".err").read_text()
+from backups import (
+    KEY_ID,
+    KEYS,
+    MIB,
+    SECRET,
+    cluster,
+    connect,
+    contents,
+    environment,
+    kill_midway,
+    minio,
+    run,
+    serving,
+    stalling_proxy,
+)
+from harness import PATIENCE, running, wait_for
 
 
 @pytest.fixture(scope="module")
@@ -244,7 +78,7 @@ def new_cluster(current, tmp_path):
 @pytest.mark.parametrize("nodes", [1, 5])
 def test_a_backup_in_s3_restores_into_any_size(s3, saved, expected, new_cluster, nodes):
     assert saved["keys"] == sum(len(entries) for _, entries in expected.values())
-    assert {name.split("/")[0] for name in s3.files("whole")} == {"data", "manifest.json"}
+    assert {name.split("/")[0] for name in s3.files("whole")} == {"data", "manifest.json", "tags"}
     target = new_cluster("target", nodes)
     variables = KEYS | {"AWS_ENDPOINT_URL": s3.endpoint}
     verified = run(target, "backup", "verify", "s3://backups/whole/", variables=variables)
@@ -344,24 +178,30 @@ def test_a_killed_backup_to_a_directory_resumes(new_cluster, tmp_path):
     (backup / "data/partial.zst#1").touch()
     nodes.start(3)
     assert run(nodes, "backup", backup)["resumed"]
-    assert sorted(path.name for path in backup.iterdir()) == ["data", "manifest.json"]
+    assert sorted(path.name for path in backup.iterdir()) == ["data", "manifest.json", "tags"]
     assert len(list(backup.glob("data/*"))) == 2
     target = new_cluster("target")
     run(target, "restore", backup)
     assert contents(target) == contents(nodes)
 
 
-def test_a_bucket_that_is_deleted_midway_is_reported(new_cluster, tmp_path):
+@pytest.mark.parametrize(
+    ("flags", "code"), [([], 0), (["--bucket", "default", "--bucket", "single"], 3)]
+)
+def test_a_deleted_bucket_fails_only_a_backup_that_names_it(new_cluster, tmp_path, flags, code):
     nodes, backup = new_cluster("source", 3), tmp_path / "backup"
     nodes.cli("bucket", "create", "single", "--mode", "lww", "--replicas", 1)
     nodes.stop(3)
-    command = nodes.build.command("backup", backup)
+    command = nodes.build.command("backup", backup, *flags)
     with running(command, tmp_path / "first", environment(nodes, {})) as process:
         wait_for("a receipt", lambda: list(backup.glob("progress/*.json")))
         nodes.cli("bucket", "delete", "single")
-        assert process.wait(PATIENCE) == 3
+        assert process.wait(PATIENCE) == code
     assert "single was deleted during the backup" in (tmp_path / "first.err").read_text()
-    assert [bucket["name"] for bucket in run(nodes, "backup", backup)["buckets"]] == ["default"]
+    if code:
+        run(nodes, "backup", backup)
+    verified = run(nodes, "backup", "verify", backup)
+    assert [bucket["name"] for bucket in verified["buckets"]] == ["default"]
 
 
 def test_the_largest_values_need_a_cluster_that_accepts_them(new_cluster, tmp_path):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
-import json
 import os
 import re
 import shutil
@@ -14,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from containers import (
+    CHART,
     SMALL_DISK,
     Container,
     Engine,
@@ -24,7 +23,6 @@ from containers import (
 )
 from harness import ROOT, execute, wait_for
 
-CHART = str(ROOT / "deploy/helm/annulet")
 DOMAIN = "annulet.shop.svc.cluster.local"
 GATEWAY = "annulet-gateway.shop.svc"
 # Stands in for `kubectl --namespace N create secret generic NAME --from-file=KEY=PATH...`.
@@ -64,39 +62,26 @@ EVERY_VALUE = {
         "podAnnotations": {"team": "web"},
     },
 }
-
-
-@pytest.fixture(scope="session")
-def yaml():
-    directory = ROOT / "target/deploy-tools/pyyaml-6.0.5"
-    if not directory.exists():
-        pip = [sys.executable, "-m", "pip", "install", "--target", str(directory)]
-        execute([*pip, "PyYAML==6.0.5"])
-    sys.path.append(str(directory))
-    return importlib.import_module("yaml")
-
-
-@pytest.fixture
-def render(tool, yaml, tmp_path):
-    """A function that lints the chart, and returns its validated manifests by `kind_of`."""
-
-    def render(values):
-        file, rendered = tmp_path / "values.json", tmp_path / "rendered.yaml"
-        file.write_text(json.dumps(values))
-        flags = [CHART, "--namespace", "shop", "--values", str(file)]
-        execute([tool("helm"), "lint", "--strict", *flags])
-        rendered.write_text(execute([tool("helm"), "template", "annulet", *flags]).stdout)
-        validated = execute([tool("kubernetes-validate"), "--strict", str(rendered)]).stdout
-        manifests = {kind_of(one): one for one in yaml.safe_load_all(rendered.read_text())}
-        assert validated.count("passed for resource") == len(manifests), validated
-        return manifests
-
-    return render
-
-
-def kind_of(manifest):
-    """Such as `Service` for the nodes, and `Service-gateway` for the gateway."""
-    return manifest["kind"] + manifest["metadata"]["name"].removeprefix("annulet")
+EVERY_BACKUP_VALUE = {
+    "enabled": True,
+    "destination": "s3://b",
+    "schedule": "@daily",
+    "shards": 4096,
+    "recipients": ["age1a", "age1b"],
+    "fullEvery": "7d",
+    "keep": "30d",
+    "pruneSchedule": "@weekly",
+    "extraArgs": ["--rate", "50MB"],
+    "deadlineSeconds": 2_000_000,
+    "clientSecret": "a",
+    "s3Secret": "b",
+    "s3CaSecret": "c",
+    "instanceCredentials": True,
+    "serviceAccountName": "backup",
+    "nodeSelector": {"pool": "batch"},
+    "tolerations": [{"key": "batch", "operator": "Exists"}],
+    "podAnnotations": {"team": "shop"},
+}
 
 
 def gateway_template(manifests):
@@ -157,6 +142,42 @@ def test_the_gateway_is_optional_and_never_counts_as_a_node(render):
             assert [one for one in pods if selector.items() <= labels[one]] == [suffix]
 
 
+def test_backups_are_optional_and_their_pods_never_count_as_nodes(render):
+    nodes = render({"backup": None})
+    assert nodes == render({})
+    # The values that `helm upgrade --reuse-values` from an older chart lacks.
+    unset = dict.fromkeys(["schedule", "shards", "deadlineSeconds", "instanceCredentials"])
+    backup = {"enabled": True, "destination": "s3://b/shop/"}
+    both = render({"backup": backup})
+    assert both == render({"backup": backup | unset})
+    assert both.keys() - nodes.keys() == {"CronJob-backup"}
+    assert nodes.items() < both.items()
+    pod = both["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+    assert pod["spec"]["containers"][0]["args"] == ["backup", "s3://b/shop/$(JOB_NAME)"]
+    assert not nodes["Service"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
+
+
+def test_every_backup_value_renders(render):
+    manifests = render({"backup": EVERY_BACKUP_VALUE, "imagePullSecrets": [{"name": "registry"}]})
+    for task, secrets, flags in [
+        ("backup", ["a", "c"], "--recipient=age1a --recipient=age1b --rate 50MB"),
+        ("prune", ["c"], "prune s3://b --keep=30d --unfinished"),
+    ]:
+        pod = manifests[f"CronJob-{task}"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+        (container,) = pod["containers"]
+        assert container["args"][-5:] == [*flags.split(), "--s3-instance-credentials"]
+        assert container["envFrom"] == [{"secretRef": {"name": "b", "optional": True}}]
+        assert [volume["secret"]["secretName"] for volume in pod["volumes"]] == secrets
+        assert ("--resume" in container["args"]) == (task == "backup")
+
+
+def test_the_backup_pods_of_a_long_release_name_have_valid_host_names(tool, yaml):
+    values = "backup.enabled=true,backup.destination=s3://b"
+    text = execute([tool("helm"), "template", "r" * 53, CHART, "--set", values]).stdout
+    (job,) = [one for one in yaml.safe_load_all(text) if one["kind"] == "CronJob"]
+    assert len(f"{job['metadata']['name']}-29999999-4095") <= 63
+
+
 def test_values_of_an_older_chart_get_the_default_readiness_delay(render):
     assert readiness_delay(render({"readinessDelaySeconds": None})) == readiness_delay(render({}))
 
@@ -182,7 +203,17 @@ def test_a_larger_volume_changes_only_the_claim_template(render):
 
 @pytest.mark.parametrize(
     "value",
-    ["settings.bootstrap=true", "replicas=0", "readinessDelaySeconds=0", "gateway.databases.x=b"],
+    [
+        "settings.bootstrap=true",
+        "replicas=0",
+        "readinessDelaySeconds=0",
+        "gateway.databases.x=b",
+        "backup.enabled=true",
+        "backup.enabled=true,backup.destination=/backups",
+        "backup.recipients={AGE-SECRET-KEY-1X}",
+        # The CLI would take a bare number for seconds.
+        "backup.keep=30",
+    ],
 )
 def test_an_unsafe_value_is_refused(tool, value):
     done = execute([tool("helm"), "template", "annulet", CHART, "--set", value], code=1)

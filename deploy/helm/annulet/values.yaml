@@ -90,3 +90,45 @@ gateway:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+
+# Backups to S3, by the CronJob NAME-backup. See docs/operations/nightly-backups.md.
+backup:
+  enabled: false
+  # s3://BUCKET/PREFIX. Each backup is written below it, under the name of its Job.
+  destination: ""
+  # In the time zone of the Kubernetes control plane.
+  schedule: "0 2 * * *"
+  # The number of pods, each of which saves one shard.
+  shards: 1
+  # The age public keys to encrypt to. Without any, backups are not encrypted.
+  recipients: []
+  # The time between full backups, such as 7d. By default, every backup is a full one.
+  fullEvery: ""
+  # How long backups are kept, such as 30d. This adds the CronJob NAME-prune.
+  # By default, none is deleted.
+  keep: ""
+  pruneSchedule: "0 14 * * *"
+  # Further flags of `annulet backup`, such as --rate=50MB.
+  extraArgs: []
+  # A Job fails if it takes longer than this.
+  deadlineSeconds: 82800
+  # A Secret with the cluster's ca.crt, and a read-only `client` certificate as tls.crt and tls.key.
+  # The default is NAME-backup-client.
+  clientSecret: ""
+  # A Secret whose entries become variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL.
+  # The default is NAME-backup-s3.
+  s3Secret: ""
+  # A Secret with the ca.crt of the S3 server, if that is a private CA.
+  s3CaSecret: ""
+  # Use the role of the pod or its machine instead of keys. s3Secret is then optional.
+  instanceCredentials: false
+  serviceAccountName: ""
+  resources:
+    requests:
+      cpu: 500m
+      memory: 512Mi
+    limits:
+      memory: 2Gi
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}

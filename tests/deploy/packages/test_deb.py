@@ -55,6 +55,12 @@ def test_the_package_has_man_pages_completions_and_licences(unpacked):
     check_licenses(licenses.decode(), "librocksdb-sys", "rustls")
 
 
+def test_the_backup_timer_is_installed_but_not_enabled(unpacked):
+    for kind in ("service", "timer"):
+        assert (unpacked.path / UNIT).with_name(f"annulet-backup.{kind}").is_file()
+    assert not list(unpacked.path.rglob("*.wants"))
+
+
 def test_systemd_accepts_the_unit_and_rates_it_as_hardened(unpacked, tool):
     analyze = tool("systemd-analyze")
     unit = unpacked.path / UNIT

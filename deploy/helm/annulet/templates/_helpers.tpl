@@ -39,6 +39,14 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
+{{/* Backup pods do not count as nodes either. */}}
+{{- define "annulet.backupLabels" -}}
+app.kubernetes.io/name: annulet-backup
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
 {{/* One variable per setting. Numbers go through JSON, or large ones would get an exponent. */}}
 {{- define "annulet.variables" -}}
 {{- range $key, $value := .settings }}
