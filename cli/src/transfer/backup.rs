@@ -77,6 +77,8 @@ enum BackupCommand {
         /// Print the time of the newest complete backup as a Prometheus metric
         #[arg(long, requires = "root")]
         metrics: bool,
+        #[command(flatten)]
+        former: FormerArgs,
     },
     /// Delete old backups, except the newest of each bucket and the bases of others
     Prune {
@@ -85,7 +87,27 @@ enum BackupCommand {
         root: Option<PathBuf>,
         #[command(flatten)]
         args: PruneArgs,
+        #[command(flatten)]
+        former: FormerArgs,
     },
+}
+
+/// Before 0.6.0, `list` and `prune` were ordinary destinations, which these flags can follow.
+#[derive(Args, Debug)]
+struct FormerArgs {
+    #[arg(long, hide = true, conflicts_with = "root")]
+    level: Option<Level>,
+    #[arg(long, hide = true, conflicts_with = "root", value_parser = units::duration)]
+    timeout: Option<Duration>,
+}
+
+impl FormerArgs {
+    fn over(&self, requests: RequestArgs) -> RequestArgs {
+        RequestArgs {
+            level: self.level.or(requests.level),
+            timeout: self.timeout.unwrap_or(requests.timeout),
+        }
+    }
 }
 
 /// The flags of every command that reads or writes a backup.
@@ -188,7 +210,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
         Store::open(Location::parse(root, &transfer.s3, json)?)
     };
     match (&args.destination, &args.command) {
-        (Some(destination), None) => save(destination, &args, common).await?,
+        (Some(destination), None) => save(destination, args.requests, &args, common).await?,
         (None, Some(BackupCommand::Verify { source, identity })) => {
             verify(
                 Location::parse(source, &transfer.s3, json)?,
@@ -203,6 +225,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             Some(BackupCommand::List {
                 root: Some(root),
                 metrics,
+                ..
             }),
         ) => {
             catalog::list(&open_root(root)?, *metrics, json).await?;
@@ -212,14 +235,23 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             Some(BackupCommand::Prune {
                 root: Some(root),
                 args,
+                ..
             }),
         ) => {
             prune::run(&open_root(root)?, args, json).await?;
         }
-        // Before release 0.6.0, these two words were ordinary destinations.
-        (None, Some(BackupCommand::List { .. })) => save("list".as_ref(), &args, common).await?,
-        (None, Some(BackupCommand::Prune { args: flags, .. })) if flags.keep.is_none() => {
-            save("prune".as_ref(), &args, common).await?;
+        (None, Some(BackupCommand::List { former, .. })) => {
+            save("list".as_ref(), former.over(args.requests), &args, common).await?;
+        }
+        (
+            None,
+            Some(BackupCommand::Prune {
+                args: flags,
+                former,
+                ..
+            }),
+        ) if flags.keep.is_none() => {
+            save("prune".as_ref(), former.over(args.requests), &args, common).await?;
         }
         (Some(_) | None, _) => {
             return Err(Failure::usage(
@@ -230,7 +262,12 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
     Ok(Exit::Done)
 }
 
-async fn save(destination: &Path, args: &BackupArgs, common: &Common) -> Result<(), Failure> {
+async fn save(
+    destination: &Path,
+    requests: RequestArgs,
+    args: &BackupArgs,
+    common: &Common,
+) -> Result<(), Failure> {
     let parse = |path: &Path| Location::parse(path, &args.transfer.s3, common.json);
     let location = parse(destination)?;
     let base = args.save.base.as_deref().map(parse).transpose()?;
@@ -245,7 +282,7 @@ async fn save(destination: &Path, args: &BackupArgs, common: &Common) -> Result<
         base,
         args: &args.save,
         transfer: &args.transfer,
-        requests: args.requests,
+        requests,
         json: common.json,
         warnings: RefCell::default(),
     };

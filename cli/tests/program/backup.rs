@@ -242,6 +242,7 @@ fn a_likely_mistake_gets_a_warning_unless_the_command_is_explicit() {
     let dev = one_node();
     let stderr = |command| run(&dev, command).expect(0).stderr;
     assert!(stderr("backup list").contains("not a subcommand"));
+    assert!(stderr("backup prune --level one --timeout 9").contains("not a subcommand"));
     assert!(stderr("import list").contains("`annulet restore list`"));
     assert!(!stderr("backup ./ls").contains("warning"));
     assert!(!stderr("import list --format folder").contains("warning"));
