@@ -402,7 +402,8 @@ impl Client {
     pub async fn members(&self) -> Vec<MemberStatus> {
         let view = self.connected_view().await;
         let shares = shares(&view);
-        let each = view.members.to_vec().into_iter().zip(shares);
+        let members = view.members.to_vec();
+        let each = members.into_iter().zip(shares);
         let each = each.map(|(member, share)| {
             async move {
                 let probe = self.probe(&member.address).await;

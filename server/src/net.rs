@@ -1,8 +1,4 @@
 //! The only module of this crate that opens sockets.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "this is the module that clippy.toml sends callers to"
-)]
 
 use annulet_net::Resolver;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};

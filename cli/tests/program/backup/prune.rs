@@ -81,11 +81,7 @@ fn a_backup_that_cannot_be_restored_is_not_the_newest() {
         "a=complete b=deleting c=missing_base d=unfinished"
     );
     let metrics = run(&dev, "backup list root --metrics").expect(0);
-    assert!(
-        metrics
-            .text()
-            .ends_with(&format!("}} {}\n", started / 1000))
-    );
+    assert!(metrics.text().ends_with(&format!("}} {}", started / 1000)));
     assert_eq!(
         backup(&dev, "prune root --keep 1ms")["deleted"],
         json!(["b"])

@@ -52,8 +52,8 @@ pub struct RegionPlan {
 }
 
 impl BucketMovePlan {
-    /// The plan for a bucket of which one copy has `bucket_bytes`, given the totals of all zones and
-    /// the disks of the nodes.
+    /// The plan for a bucket of which one copy has `bucket_bytes`, given the totals of all zones
+    /// and the disks of the nodes.
     #[doc(hidden)]
     pub fn of(
         view: &View,

@@ -84,7 +84,7 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     };
     let mut cluster = Cluster::start_with(options).await;
     let admin = cluster.admin().await;
-    let buckets = MODES.map(|mode| admin.bucket(&format!("b-{mode}")));
+    let buckets = MODES.map(|mode| admin.bucket(format!("b-{mode}")));
     for (bucket, mode) in buckets.iter().zip(MODES) {
         let (options, grace) = (BucketOptions::new(mode), Duration::from_secs(10));
         let created = admin.create_bucket_with_grace(bucket.name(), &options, grace);

@@ -1,8 +1,8 @@
 //! An idle client finds its cluster after every node was replaced, and never another cluster.
 
 use annulet::{Client, ConnectOptions, Profile};
+use annulet_tests::cluster::Cluster;
 use annulet_tests::cluster::calls::until;
-use annulet_tests::cluster::{Cluster, TIMEOUT};
 
 /// A client that has read this profile, and has no connection.
 async fn idle_client(cluster: &Cluster, name: &str, profile: &Profile) -> Client {
@@ -43,7 +43,7 @@ async fn an_idle_client_follows_its_profile_or_its_view_cache_to_the_new_nodes()
     let _other = idle_client(&cluster, "cache.toml", &cached).await;
     until("the new view is cached", async || cache.exists()).await;
     cluster.run(&format!("node leave {} --wait", cluster.address(0)));
-    let _ = tokio::time::timeout(TIMEOUT, cluster.ended(0)).await;
+    cluster.kill(0);
 
     let with_seed = |name: &str, seed: String| {
         let seeds = vec![seed];
@@ -55,6 +55,8 @@ async fn an_idle_client_follows_its_profile_or_its_view_cache_to_the_new_nodes()
     };
     with_seed("seeds.toml", cluster.address(1));
     for client in [by_seeds, by_cache] {
+        assert_eq!(client.view().members[0].address, cluster.address(0));
+        assert_eq!(client.view().members.len(), 1);
         let entry = client.bucket("default").get("k").await.unwrap();
         assert_eq!(entry.unwrap().value, "v");
     }

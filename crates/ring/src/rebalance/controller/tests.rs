@@ -508,7 +508,7 @@ fn converged_view_needs_no_further_pass() {
     let view = first(3);
     let rests = |view: &View, silent: &[NodeId]| {
         let mut controller = Controller::default();
-        controller.record(&view, silent, &[], 0);
+        controller.record(view, silent, &[], 0);
         assert_eq!(controller.handle_end(view, false, 0), EVERY_MS);
         assert!(
             !controller.is_done_with(&joined()),
