@@ -206,6 +206,13 @@ class Tour:
         verified = self.client.run("--json", "backup", "verify", backup)
         self.record("backup verify", [json.loads(verified.stdout)])
         assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
+        if self.client.is_at_least("0.6.0"):
+            root = self.work / "backups"
+            self.cli("backup --shard 0/1", root / "full")
+            self.cli("backup --full-every 1d", root / "differential")
+            for command, flags in [("list", []), ("prune", ["--keep", "1d"])]:
+                done = self.client.run("--json", "backup", command, root, *flags)
+                self.record(f"backup {command}", [json.loads(done.stdout)])
 
     def setup(self, certs: Path) -> None:
         """Commands that prepare files, and revocation."""

@@ -119,6 +119,23 @@ fn a_backup_of_format_1_is_restored() {
     assert_eq!(contents(&target), contents(&expected));
 }
 
+/// The fixture is sharded, encrypted and differential. Its base also has the key `deleted`.
+#[test]
+fn a_backup_of_format_2_is_restored() {
+    let target = one_node();
+    let root = fixture().with_file_name("format-2");
+    let identity = fs::read(root.join("identity.txt")).unwrap();
+    target.place.write("identity", identity);
+    restore(&target, &root.join("differential"), "--identity identity").expect(0);
+    let restored = contents(&target);
+    assert_eq!(restored.len(), 9);
+    for bucket in ["default", "carts", "locks"] {
+        for (key, value) in [("kept", "old"), ("changed", "new"), ("added", "new")] {
+            assert_eq!(restored[&(bucket.to_owned(), key.into())].0, value);
+        }
+    }
+}
+
 #[test]
 fn corrupt_backup_is_rejected_before_anything_is_written() {
     let target = one_node();
