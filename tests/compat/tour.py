@@ -206,7 +206,7 @@ class Tour:
         verified = self.client.run("--json", "backup", "verify", backup)
         self.record("backup verify", [json.loads(verified.stdout)])
         assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
-        if self.client.is_at_least("0.6.0"):
+        if self.client.is_current:
             root = self.work / "backups"
             self.cli("backup --shard 0/1", root / "full")
             self.cli("backup --full-every 1d", root / "differential")
