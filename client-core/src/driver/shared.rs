@@ -26,7 +26,7 @@ use annulet_coordinator::policy::reconnect::HEARTBEAT_MS;
 use annulet_coordinator::policy::retry::mix;
 use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
 use annulet_coordinator::policy::view_checks::ViewChecks;
-use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
@@ -286,11 +286,7 @@ impl Shared {
                     }
                     match channel {
                         Some(channel) => channel.push(self, pending),
-                        // The node has just left the view. The operation learns the new view from
-                        // another replica's refusal, or times out.
-                        None => {
-                            tracing::debug!(%node, "dropped a message to a node that left the view")
-                        }
+                        None => self.fail_unsent(pending.into()),
                     }
                 }
                 Out::NeedView(epoch, target) => self.refresh_for(epoch, Some(target)),
@@ -304,6 +300,17 @@ impl Shared {
                 Out::Wake(at_ms, sleeper) => self.wake_later(at_ms, sleeper),
             }
         }
+    }
+
+    /// Fails a message to a node that has just left the view. Its operation would otherwise wait
+    /// until the deadline if no other replica can tell it of the new view.
+    fn fail_unsent(self: &Arc<Self>, sent: Sent) {
+        let failure = SendFailure::NotSent("it has left the cluster".into());
+        let shared = Arc::clone(self);
+        // Deliver from a task, because the caller may hold the operation's lock.
+        self.runtime.spawn(async move {
+            shared.deliver(vec![(sent, None, Err(failure))], |_, _| {});
+        });
     }
 
     /// Tells background operations that the client is about to close.

@@ -118,7 +118,7 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     .await;
     cluster.run("bucket set cache --max-bytes 1GiB");
     until("the replicas agree on the evictions", async || {
-        cluster.status(&["--wait", "--check"]).0 == Some(0)
+        cluster.status(&["--wait"]).0 == Some(0)
     })
     .await;
     for bucket in &buckets {

@@ -122,13 +122,8 @@ async fn long_tier_a_disk_that_fills_during_a_rebuild_is_named_and_does_not_bloc
     };
     cluster.kill(3);
     let client = cluster.client().await;
-    let dead = cluster.address(3);
-    cluster.run(&format!("node leave {dead}"));
-    until("the rebuild starts", async || {
-        !client.newest_view().await.unwrap().table.joint.is_empty()
-    })
-    .await;
-    disks[1].leave_free(RESERVE_BYTES * 3 / 4);
+    // Before the rebuild, which could make these writes succeed.
+    let junk = disks[1].leave_free(RESERVE_BYTES * 3 / 4);
     let keys = (0..200).map(|number| (format!("new-{number}").into(), "v".into()));
     for bucket in ["default", "strong"] {
         let written = client.bucket(bucket).multi_put(keys.clone()).await;
@@ -138,6 +133,15 @@ async fn long_tier_a_disk_that_fills_during_a_rebuild_is_named_and_does_not_bloc
             assert_eq!(error.reason(), Some(Reason::NodeFull), "{error}");
         }
     }
+    std::fs::remove_file(junk).unwrap();
+
+    let dead = cluster.address(3);
+    cluster.run(&format!("node leave {dead}"));
+    until("the rebuild starts", async || {
+        !client.newest_view().await.unwrap().table.joint.is_empty()
+    })
+    .await;
+    disks[1].leave_free(RESERVE_BYTES * 3 / 4);
     cluster.join(0, 1).await;
     until_within(MOVES, "the dead node is rebuilt", async || {
         let view = client.newest_view().await.unwrap();
