@@ -43,7 +43,7 @@ def source(current, tmp_path_factory):
         nodes.cli("bucket", "create", "strong", "--mode", "strong")
         with connect(nodes) as client:
             for name, count, size in [
-                ("default", 3600, 5000),
+                ("default", 5400, 5000),
                 ("carts", 120, 50_000),
                 ("carts", 120, 50_000),
                 ("strong", 300, 10),
@@ -113,7 +113,7 @@ def test_a_damaged_object_is_refused_before_anything_is_written(source, s3, new_
 
 def test_a_killed_backup_and_a_killed_restore_resume(source, s3, expected, new_cluster):
     location = "s3://backups/killed"
-    kill_midway(source, s3, 21 * MIB, "backup", location)
+    kill_midway(source, s3, 26 * MIB, "backup", location)
     receipts = [name for name in s3.files("killed") if name.startswith("progress/")]
     assert len(receipts) > 3
     target = new_cluster("target")
@@ -128,7 +128,7 @@ def test_a_killed_backup_and_a_killed_restore_resume(source, s3, expected, new_c
 
     # The verification reads everything once. The writing stops among the siblings.
     size = saved["stored_bytes"]
-    kill_midway(target, s3, size + 27 * MIB, "restore", location)
+    kill_midway(target, s3, size + 71 * MIB // 2, "restore", location)
     partial = contents(target)
     assert 0 < len(partial["carts"][1]) < len(expected["carts"][1])
     with connect(target) as client:
