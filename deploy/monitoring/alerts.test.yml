@@ -413,6 +413,7 @@ tests:
             exp_annotations:
               summary: kv-3 does not remove dead keys as fast as they are written.
               runbook: docs/operations/purging.md#purging-falls-behind
+      - { alertname: AnnuletWorkerFailing, eval_time: 1m, exp_alerts: [] }
       - alertname: AnnuletWorkerFailing
         eval_time: 10m
         exp_alerts:
