@@ -240,13 +240,14 @@ impl Streamer {
             }
         }
         let gone = before.keys().filter(|job| !self.jobs.contains_key(job));
-        gone.map(|job| Task::Note {
-            key: progress::key(job),
-            value: None,
-            durable: false,
-            rests_on: 0,
-        })
-        .collect()
+        gone.map(progress::deletion).collect()
+    }
+
+    /// The task that deletes a stream's progress, if the stream has ended since this request. A
+    /// page that was in flight then has stored it again, and would block an erasure.
+    pub fn obsolete_progress(&self, request: &PageRequest) -> Option<Task> {
+        let job = request.job();
+        (!self.jobs.contains_key(&job)).then(|| progress::deletion(&job))
     }
 
     /// The streams that this node needs for a joint partition, one per source.

@@ -108,6 +108,10 @@ impl Worker for Streaming {
         plan: &mut Plan<Job>,
     ) {
         let now_ms = node.local.mono_ms;
+        if let Job::Merge(request, ..) = &job {
+            let obsolete = node.shared.streamer.lock().obsolete_progress(request);
+            plan.write(Job::Tidy, Vec::from_iter(obsolete));
+        }
         match job {
             Job::Clear => self.is_clearing = false,
             Job::Tidy => {}

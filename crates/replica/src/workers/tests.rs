@@ -5,7 +5,7 @@ use crate::fair::Priority;
 use crate::rebalance::ownership::{OwnershipChange, RangeOwnership};
 use crate::repair::fingerprints::Fingerprints;
 use crate::repair::marks::RangeMarks;
-use crate::rules::{Replica, RequestContext};
+use crate::rules::{Mutation, Replica, RequestContext, Task};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Batch, Change, Family, Slice, Span};
 use crate::testing::{opened, three_of_four};
@@ -244,4 +244,31 @@ fn pages_take_turns_and_missing_entries_are_not_written_to_a_nearly_full_disk() 
         let writes = matches!(plan.actions[..], [(_, Action::Merge(_, Priority::Normal))]);
         assert_eq!(writes, is_written);
     }
+}
+
+#[test]
+fn a_page_that_outlives_its_stream_leaves_no_progress() {
+    let mut bench = Bench::new(streaming::Streaming::default(), MemoryStore::default());
+    let mut closed = bench.view.clone();
+    bench.view = opened(&bench.view, &[0, 1, 3]);
+    let (job, _) = bench.turn(0, Vec::new()).actions.remove(0);
+    let (job, _) = bench.turn(0, vec![(job, Outcome::Done)]).actions.remove(0);
+    closed.epoch = bench.view.epoch + 1;
+    bench.view = closed;
+    bench.turn(10_000, Vec::new());
+
+    let answers = vec![Answer::Copied(Copied {
+        entries: Vec::new(),
+        reached: Some(Bytes::from_static(b"key")),
+    })];
+    let mut plan = bench.turn(10_000, vec![(job, Outcome::Answers(answers, 0))]);
+    let (job, _) = plan.actions.remove(0);
+    let plan = bench.turn(10_000, vec![(job, Outcome::Answers(Vec::new(), 0))]);
+    let [(_, Action::Write(writes))] = &plan.actions[..] else {
+        panic!("{:?}", plan.actions);
+    };
+    assert!(matches!(
+        writes[..],
+        [Mutation::Task(Task::Note { value: None, .. })]
+    ));
 }

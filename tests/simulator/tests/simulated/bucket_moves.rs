@@ -1,7 +1,7 @@
 //! Seeded simulations in which buckets move during crashes, cuts, joins and purging.
 
 use annulet_simulator::seeds::Seeds;
-use annulet_simulator::sim::{Coverage, Options};
+use annulet_simulator::sim::{Coverage, Options, run};
 
 const SEEDS: Seeds = Seeds {
     test: "bucket_moves::moving_buckets_keep_every_guarantee",
@@ -18,6 +18,12 @@ const SEEDS: Seeds = Seeds {
 #[test]
 fn moving_buckets_keep_every_guarantee() {
     SEEDS.run_with_pins(&[29, 36]);
+}
+
+#[test]
+fn an_erasure_finishes_although_a_page_arrived_after_its_stream_had_ended() {
+    let violation = run(104_064_197, SEEDS.options).err();
+    assert_eq!(violation.map(|violation| violation.oracle), None);
 }
 
 #[cfg(feature = "faults")]

@@ -8,6 +8,7 @@
 //! [`Notes`]: crate::storage::Family::Notes
 
 use super::Job;
+use crate::rules::Task;
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Family, Span, Store, StoreError, bucket_of};
 use annulet_protocol::hash::KeyHash;
@@ -23,6 +24,15 @@ pub(super) fn key(job: &Job) -> Bytes {
         key.put_u64(number);
     }
     key.freeze()
+}
+
+pub(super) fn deletion(job: &Job) -> Task {
+    Task::Note {
+        key: key(job),
+        value: None,
+        durable: false,
+        rests_on: 0,
+    }
 }
 
 fn read_key(key: &[u8]) -> Option<Job> {
