@@ -17,6 +17,10 @@ use annulet_protocol::siblings::{Siblings, Write};
 use rand::Rng;
 use std::collections::BTreeSet;
 
+/// The most touches of a run. Each of their puts can be followed by a read, and that by another
+/// touch, so a key with many siblings would multiply them without end.
+const RENEWALS_MAX: usize = 100;
+
 /// A touch in progress.
 #[derive(Debug)]
 pub(crate) struct Renewing {
@@ -42,6 +46,7 @@ impl World {
     ) {
         let (_, level) = self.floor_of(client, op);
         let is_due = self.scenario.repair.is_some() && level == Level::Quorum && !self.quiet;
+        let is_due = is_due && self.renewals.len() < RENEWALS_MAX;
         if !is_due || read.values.is_empty() || !self.rng.random_bool(0.3) {
             return;
         }
