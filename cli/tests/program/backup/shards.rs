@@ -55,7 +55,7 @@ fn any_number_of_processes_saves_verifies_and_restores_every_key_once() {
 }
 
 #[test]
-fn the_last_step_restores_what_the_shards_have_left_of_a_format_1_backup() {
+fn a_format_1_restore_with_a_skipped_shard_is_completed_by_the_final_run() {
     let (expected, target) = (one_node(), one_node());
     fill(&expected);
     for flags in ["--prepare", "--shard 1/2", ""] {

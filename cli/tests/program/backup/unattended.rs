@@ -1,4 +1,4 @@
-//! A job that nobody watches produces a current backup.
+//! An unattended job produces a current backup.
 
 use super::*;
 
