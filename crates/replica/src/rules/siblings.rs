@@ -610,11 +610,15 @@ pub(super) fn answer_read(
     hint: Option<StoredHint>,
 ) -> Answer {
     let answered = entry.and_then(|entry| {
-        let bare_will_do = read.head_only && hint.is_none();
-        if let (Some(entry), true) = (&entry, bare_will_do) {
+        let is_too_long = |bytes: u64| read.value_bytes_max.is_some_and(|most| bytes > most.into());
+        let may_be_bare = read.head_only || read.value_bytes_max.is_some();
+        if let (Some(entry), true) = (&entry, may_be_bare && hint.is_none()) {
             let mut stored = layout::decode(entry.clone()).map_err(StoreError::Corrupt)?;
-            stored.record.raise(floor);
-            return Ok((stored.record.bare(), true));
+            let separate = stored.separate;
+            if read.head_only || separate.is_some_and(|values| is_too_long(values.value_bytes)) {
+                stored.record.raise(floor);
+                return Ok((stored.record.bare(), true));
+            }
         }
         // An absent key is a record with the floor as its base, which covers what was purged.
         let mut record = load_again(store, storage_key, entry)?;
@@ -622,8 +626,7 @@ pub(super) fn answer_read(
         if let Some(HintRecord::Siblings { record: hint, .. }) = hint.map(|hint| hint.record) {
             record = record.merge(&hint);
         }
-        let most = read.value_bytes_max.map(|most| most as usize);
-        let bare = read.head_only || most.is_some_and(|most| record.value_bytes() > most);
+        let bare = read.head_only || is_too_long(record.value_bytes() as u64);
         Ok((if bare { record.bare() } else { record }, bare))
     });
     match answered {

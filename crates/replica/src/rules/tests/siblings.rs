@@ -286,6 +286,31 @@ fn large_values_are_stored_separately_and_omitted_from_header_reads() {
 }
 
 #[test]
+fn a_read_does_not_load_values_that_exceed_its_size_limit() {
+    let mut rig = Rig::new();
+    let record = rig.assigned(&AssignDot {
+        write: value(SIBLINGS, "k", 1, vec![7; 6_000].into()),
+        ..assign_dot(1, &Siblings::default())
+    });
+    // From here on, a read that loads the value finds it missing.
+    let gone = Change::Delete(Family::Values, rig.storage_key(SIBLINGS, "k"));
+    rig.store.write(vec![gone]).unwrap();
+    let read_up_to = |bytes| {
+        let read = Read {
+            value_bytes_max: Some(bytes),
+            ..Read::new(SIBLINGS, "k".into())
+        };
+        rig.answer(EPOCH, &read)
+    };
+    let Answer::Siblings(found) = read_up_to(5_999) else {
+        panic!("the read loaded the value");
+    };
+    let bare = Siblings::unseal(SIBLINGS, b"k", &found.record).unwrap();
+    assert!(found.bare && bare == record.bare());
+    assert_eq!(kind(&read_up_to(6_000)), Some(RefusalKind::Corrupt));
+}
+
+#[test]
 fn sibling_explosions_are_counted() {
     let rig = Rig::new();
     let nothing = Siblings::default();
