@@ -1,6 +1,7 @@
 //! A differential backup stays small and exact, whatever maintenance has done since its base.
 
 use super::members::until_balanced;
+use annulet::admin::MovePhase;
 use annulet::{Bucket, BucketOptions, Client, Mode, ScanOptions, Ttl};
 use annulet_tests::cluster::calls::{MOVES, until, until_within};
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -139,11 +140,17 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     cluster.join(0, 1).await;
     check(&cluster, "joining", 5).await;
     until_balanced(&admin, 4).await;
-    for bucket in &buckets {
+    for (bucket, mode) in buckets.iter().zip(MODES) {
         let name = bucket.name();
         cluster.run(&format!(
-            "bucket move {name} --replicas 2 --clients-upgraded"
+            "bucket move {name} --replicas 2 --clients-upgraded --no-wait"
         ));
+        check(&cluster, &format!("moving-{mode}"), 5).await;
+        until_within(MOVES, "the move", async || {
+            let status = admin.bucket_move_status(name).await;
+            status.is_ok_and(|status| status.phase == MovePhase::Done)
+        })
+        .await;
     }
     check(&cluster, "moved", 5).await;
 }
