@@ -10,7 +10,8 @@ documents=(
     CHANGELOG.md README.md RELEASING.md docs deploy
     bindings/{node,python,swift}/README.md client-core/README.md tests/benchmarks/README.md
     CONTRIBUTING.md tests/{,compat/,redis/}README.md bindings/python/adapter_tests/README.md
-    examples/node/sessions.mjs examples/python/sessions.py examples/swift/sessions/Sources
+    examples/node/{,fastify-}sessions.mjs examples/python/{,fastapi_}sessions.py
+    examples/swift/sessions/Sources
 )
 
 copy_cli "$work/$name/annulet"
