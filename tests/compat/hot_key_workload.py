@@ -8,16 +8,29 @@ from __future__ import annotations
 import json
 import multiprocessing
 import sys
+import time
 
 import annulet
 from annulet import sync
+
+
+def warm_up(bucket: sync.Bucket, key: str) -> None:
+    """All processes connect at once, so on a slow machine a TLS handshake can time out."""
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            bucket.put(key, b"", timeout=60)
+            return
+        except annulet.Unavailable:
+            if time.monotonic() > deadline:
+                raise
 
 
 def work(number: int) -> list[int | str | None]:
     results: list[int | str | None] = []
     with sync.connect(profile=profile, connect_timeout=60, timeout=float(timeout)) as client:
         bucket = client.bucket("strong")
-        bucket.put(f"warm-{number}", b"", timeout=60)
+        warm_up(bucket, f"warm-{number}")
         start.wait(120)
         for _ in range(int(calls)):
             try:

@@ -22,9 +22,9 @@ def started(build, root):
 
 
 def flood(build, cluster, call, processes, calls):
-    # The timeout is generous, so that the speed of the machine does not decide the result.
-    printed = build.script("hot_key_workload.py", cluster.profile, call, processes, calls, 20)
-    return json.loads(printed)
+    # The timeouts are generous, so that the speed of the machine does not decide the result.
+    args = cluster.profile, call, processes, calls, 20
+    return json.loads(build.script("hot_key_workload.py", *args, timeout=600))
 
 
 def errors(results):
