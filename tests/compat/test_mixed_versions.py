@@ -19,6 +19,7 @@ from harness import (
     PURGED,
     RELEASES,
     Cluster,
+    execute,
     lay_out,
     running,
     substitute,
@@ -178,7 +179,9 @@ def move_a_bucket(cluster, current, released, load):
         return released.run(*words, "--bucket", "after-1", profile=cluster.profile)
 
     def move(*options):
-        current.run("bucket", "move", "after-1", *options, profile=cluster.profile)
+        # Nine nodes under load take minutes on two slow cores.
+        command = current.command("bucket", "move", "after-1", *options)
+        execute(command, current.env(cluster.profile), timeout=600)
 
     old("put", "k", "before")
     # The move cannot end while a member is down.
