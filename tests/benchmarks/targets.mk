@@ -3,20 +3,29 @@
 ##@ Benchmark
 
 # Every benchmark links the native libraries that ship, whichever profile it uses.
-ifneq ($(filter bench% soak scale% release-bindings dist-cli,$(MAKECMDGOALS)),)
+ifneq ($(filter bench% soak scale% release-bindings dist-cli release-cli,$(MAKECMDGOALS)),)
 NATIVE := full
 endif
 
-DIST_CLI := $(dir $(BUILT))dist/annulet
-# $(call install_client,LANGUAGE) builds a client as the packages do, and installs it for tests.
-install_client = scripts/pgo.sh $(1) scripts/$(1).sh install dist
-.PHONY: dist-cli
+# `dist` measures the packages' build, and `release` that of an install from source.
+BUILD := dist
+unexport BUILD
+ifneq ($(filter-out dist release,$(BUILD))$(words $(BUILD)),1)
+$(error BUILD must be dist or release, not '$(BUILD)')
+endif
+MEASURED := $(dir $(BUILT))$(BUILD)
+# $(call install_client,LANGUAGE) builds a client, and installs it for tests.
+install_client = $(if $(filter dist,$(BUILD)),scripts/pgo.sh $(1)) scripts/$(1).sh install $(BUILD)
+.PHONY: dist-cli release-cli
 dist-cli: setup-build
 	$(STAGE) $@ scripts/pgo.sh cli scripts/packages/build-cli.sh
+release-cli: rocksdb
+	$(STAGE) $@ cargo build --release -p annulet-cli
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in the Makefile is that of `make fuzz`.
-COMPARE := PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
+COMPARE := $(if $(filter release,$(BUILD)),BIN_DIR=$(or $(BIN_DIR),$(MEASURED))) \
+    PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
 BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
 # Make must not expand the `$` of a regular expression.
 override ROWS := $(value ROWS)
@@ -33,79 +42,79 @@ bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--hel
 bench-report: ## Print the tables and draw the chart of the last `make bench` again
 	@$(COMPARE) --report
 # The peers' client needs protoc. Without the client, the runner names the peers that it skips.
-bench-programs: dist-cli
+bench-programs: $(BUILD)-cli
 	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
-	    cargo build --profile dist -p annulet-bench-peers; fi
+	    cargo build --profile $(BUILD) -p annulet-bench-peers; fi
 	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,$(call install_client,python)))
 bench-redis-py:
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
 .PHONY: bench-maintenance
-bench-maintenance: quick-python ## Latency through a rebalance and beside neighbors; CASES=join runs one
-	$(if $(ANNULET_BIN),,cargo build --release -p annulet-cli)
+bench-maintenance: setup-python $(if $(ANNULET_BIN),,release-cli)
+bench-maintenance: ## Latency through a rebalance and beside neighbors; CASES=join runs one
+	scripts/python.sh install release
 	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
 	    PYTHONPATH=tests/support:tests/benchmarks scripts/python.sh run \
 	    python -u -m maintenance $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-tails
-bench-tails: rocksdb dist-cli ## Tail latency with a slow or stopped node
-	cargo bench --profile dist -p annulet-tests --features cluster --bench tails
+bench-tails: rocksdb $(BUILD)-cli ## Tail latency with a slow or stopped node
+	cargo bench --profile $(BUILD) -p annulet-tests --features cluster --bench tails
 
 .PHONY: bench-overload
-bench-overload: rocksdb dist-cli ## Useful throughput under overload
-	cargo bench --profile dist -p annulet-tests --features cluster --bench overload
+bench-overload: rocksdb $(BUILD)-cli ## Useful throughput under overload
+	cargo bench --profile $(BUILD) -p annulet-tests --features cluster --bench overload
 
 .PHONY: bench-moves
-bench-moves: rocksdb dist-cli ## The rate of streaming and of a rebuild; CASES=rebuild runs one
-	cargo bench --profile dist -p annulet-tests --features cluster --bench moves -- $(CASES)
+bench-moves: rocksdb $(BUILD)-cli ## The rate of streaming and of a rebuild; CASES=rebuild runs one
+	cargo bench --profile $(BUILD) -p annulet-tests --features cluster --bench moves -- $(CASES)
 
 .PHONY: bench-contended
-bench-contended: rocksdb dist-cli ## Contention on one key of a strong bucket
-	cargo bench --profile dist -p annulet-tests --features cluster --bench contended
+bench-contended: rocksdb $(BUILD)-cli ## Contention on one key of a strong bucket
+	cargo bench --profile $(BUILD) -p annulet-tests --features cluster --bench contended
 
 .PHONY: bench-bindings
 bench-bindings: release-bindings ## The Python, Node and Swift clients, compared with Redis clients
 	@$(COMPARE).bindings speed $(BENCH_SECONDS)
 
 .PHONY: bench-cache
-bench-cache: setup dist-cli bench-redis-py
+bench-cache: setup $(BUILD)-cli bench-redis-py
 bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
 	$(call install_client,python)
-	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
 # The disk dominates these figures, so a `release` build is enough.
 .PHONY: bench-cold
-bench-cold: rocksdb ## Data much larger than the cache, beside Kvrocks; CASES=recovery runs one
-	cargo build --release -p annulet-cli
+bench-cold: release-cli ## Data much larger than the cache, beside Kvrocks; CASES=recovery runs one
 	cargo build --release -p annulet-bench-peers
 	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks \
 	    python3 -u -m cold $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-regions
-bench-regions: setup dist-cli bench-redis-py
+bench-regions: setup $(BUILD)-cli bench-redis-py
 bench-regions: ## Three regions with a delay between them, as root; CASES=join runs one
 	$(call install_client,python)
-	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m regions $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-django
-bench-django: setup dist-cli bench-redis-py
+bench-django: setup $(BUILD)-cli bench-redis-py
 bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
 	$(call install_client,python)
-	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
 .PHONY: bench-requests
-bench-requests: setup dist-cli bench-redis-py
+bench-requests: setup $(BUILD)-cli bench-redis-py
 bench-requests: ## Whole Django requests under Gunicorn, beside Redis; ARGS="--seconds 1"
 	$(call install_client,python)
-	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_requests.py $(ARGS)
 
 .PHONY: bench-redis
-bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,dist-cli)
+bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,$(BUILD)-cli)
 bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
 	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
 
@@ -118,15 +127,14 @@ MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.
 .PHONY: bench-storage bench-backup
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
 	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
-bench-backup: quick-python dist-cli ## Time and memory of backup and restore; CASES="100 1000" in MB
-	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support scripts/python.sh run python -u \
+bench-backup: quick-python $(BUILD)-cli ## Time and memory of backup and restore; CASES="100 1000" in MB
+	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u \
 	    tests/benchmarks/backup.py $(SIZES)
 
 # RocksDB dominates these figures, so a `release` build is enough.
 .PHONY: bench-steady soak
-bench-steady: rocksdb setup-python $(if $(filter sessions,$(or $(CASES),sessions)),quick-python)
+bench-steady: release-cli setup-python $(if $(filter sessions,$(or $(CASES),sessions)),quick-python)
 bench-steady: ## Sustained loads beside Kvrocks, with plots; CASES=ttl NODES=1 MINUTES=4 runs one
-	cargo build --release -p annulet-cli
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement tests/benchmarks/requirements.txt
 	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
@@ -137,7 +145,7 @@ soak:
 	$(MAKE) bench-steady CASES=sessions
 
 .PHONY: release-bindings
-release-bindings: setup dist-cli
+release-bindings: setup $(BUILD)-cli
 	$(call install_client,python)
 	$(call install_client,node)
 	$(call install_client,swift)
