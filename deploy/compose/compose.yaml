@@ -9,7 +9,7 @@ name: annulet
 
 x-container: &container
   # A default would downgrade all nodes at once in a shell that lacks the variable.
-  image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.6.0}
+  image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.7.0}
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true

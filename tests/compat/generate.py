@@ -16,6 +16,7 @@ from typing import Any
 import annulet
 from annulet import sync
 
+import generate_backups
 import generate_level_2
 import generate_level_3
 import generate_level_4
@@ -216,6 +217,9 @@ def main(version: str, destination: str) -> None:
             generate_level_4.generate(build, Path(temporary) / "regions", fixture / "regions")
         if build.is_at_least("0.5.0"):
             manifest |= generate_level_5.generate(build, Path(temporary) / "move", fixture / "move")
+        if build.is_at_least("0.6.0"):
+            backups = fixture.resolve() / "backups"
+            manifest |= generate_backups.generate(build, Path(temporary) / "backed-up", backups)
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))
     (fixture / stored.MANIFEST).write_text(text + "\n")

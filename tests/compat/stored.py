@@ -14,13 +14,27 @@ from typing import Any
 
 from annulet import sync
 
-from harness import COMPAT, PATIENCE, RELEASES, Cluster, await_output, running, substitute
+from harness import (
+    COMPAT,
+    PATIENCE,
+    RELEASES,
+    ROOT,
+    Build,
+    Cluster,
+    await_output,
+    lay_out,
+    running,
+    substitute,
+)
 
 ARCHIVE = "cluster.tar.xz"
 MANIFEST = "manifest.json"
 # Configuration, data directories and client files. Certificates and logs are left out.
 PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
 POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]
+# The keys of encrypted backups.
+IDENTITY = ROOT / "cli/tests/backups/format-2/identity.txt"
+RECIPIENT = "age1tmy42ptgtyllryc2u4v4ng26dtm0dkv8lcnstn0atmrxz2uw9d3q9p4f8d"
 
 
 def checked_in(version: str) -> Path:
@@ -52,6 +66,14 @@ def accept_copies(root: Path) -> None:
     """The documented step for restoring all nodes from copies made while they were stopped."""
     for identity in root.glob("node-*/data/identity.toml"):
         substitute(identity, r"(?m)^born_ms = .*\n", "")
+
+
+@contextmanager
+def one_node(build: Build, root: Path) -> Iterator[Cluster]:
+    lay_out(build, root, nodes=1, partitions=8)
+    with Cluster(build, root) as cluster:
+        cluster.start(1)
+        yield cluster
 
 
 def connect(profile: Path) -> sync.Client:
@@ -91,6 +113,12 @@ def read(bucket: sync.Bucket, keys: Iterable[str], level: str | None = None) -> 
     """Reads keys in the manifest's notation. An absent key maps to None."""
     entries = {key: bucket.get(key.encode("latin-1"), level=level) for key in keys}
     return {key: describe(entry) if entry else None for key, entry in entries.items()}
+
+
+def content(bucket: sync.Bucket) -> dict[str, Any]:
+    """The values and the expiry of every key, which a restore must keep."""
+    records = {entry.key.decode("latin-1"): describe(entry) for entry in bucket.scan_entries()}
+    return {key: [record["siblings"], record["expires_at"]] for key, record in records.items()}
 
 
 def policies(client: sync.Client) -> dict[str, Any]:

@@ -4,27 +4,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import annulet.sync
 import pytest
 
-from harness import PATIENCE, Build, Cluster, lay_out
+from harness import PATIENCE, Build, Cluster
+from stored import RECIPIENT, one_node
 
 pytestmark = pytest.mark.long
 
-# The example of the age documentation.
-RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 VALUES = {b"key-%d" % number: b"value-%d" % number for number in range(200)}
-
-
-@contextmanager
-def one_node(build: Build, root: Path) -> Iterator[Cluster]:
-    lay_out(build, root, nodes=1, partitions=8)
-    with Cluster(build, root) as cluster:
-        cluster.start(1)
-        yield cluster
 
 
 def values(cluster: Cluster) -> dict[bytes, bytes]:

@@ -296,3 +296,17 @@ def test_an_interrupted_bucket_move_finishes_with_all_data(current, fixture, man
             check(client, "cache")
             cluster.kill(1, 3)
             check(client, "moving")
+
+
+@pytest.mark.parametrize("kind", ["sharded", "differential", "encrypted"])
+@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[5:]), indirect=True)
+def test_backups_restore_whole(current, fixture, manifest, tmp_path, kind):
+    backup = [fixture / "backups" / kind]
+    backup += ["--identity", stored.IDENTITY] if kind == "encrypted" else []
+    with stored.one_node(current, tmp_path / "cluster") as cluster:
+        cluster.cli("backup", "verify", *backup)
+        cluster.cli("restore", *backup)
+        with stored.connect(cluster.profile) as client:
+            assert stored.policies(client) == manifest["backed_up_policies"]
+            for name, content in manifest["backed_up"].items():
+                assert stored.content(client.bucket(name)) == content, name

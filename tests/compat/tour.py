@@ -206,7 +206,7 @@ class Tour:
         verified = self.client.run("--json", "backup", "verify", backup)
         self.record("backup verify", [json.loads(verified.stdout)])
         assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
-        if self.client.is_current:
+        if self.client.is_at_least("0.6.0"):
             root = self.work / "backups"
             self.cli("backup --shard 0/1", root / "full")
             self.cli("backup --full-every 1d", root / "differential")
@@ -294,7 +294,7 @@ class Tour:
             cluster.stop(3)
             self.cli("delete delayed")
             wait_for("a purge delay", lambda: self.cli("cluster status")["purge_delays"])
-            if self.client.is_current and self.server.is_current:
+            if self.are_at_least("0.6.0"):
                 wait_for("a worker's error", self.has_worker_error)
 
     def quarantine(self) -> None:
