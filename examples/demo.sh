@@ -250,6 +250,5 @@ else
 fi
 say "  $annulet put greeting hello"
 say "  $annulet get greeting --json --level all"
-say "  $annulet bench --workload ycsb-b --seconds 5"
 say "To see the cluster in the web dashboard, run this and open the link that it prints:"
 say "  $annulet ui"

@@ -515,6 +515,7 @@ fn benchmarks(dev: &Dev) {
     // A read at `one` may reach a stale replica, so `not_found` may be nonzero.
     assert_eq!(closed["errors"], json!(0), "{closed}");
     assert!(closed["operations"].as_u64().unwrap() > 10, "{closed}");
+    assert_eq!(closed["optimised"], json!(!cfg!(debug_assertions)));
 
     let available = bench(&["--workload", "mixed", "--no-load", "--level", "available"]);
     assert_eq!(
@@ -553,7 +554,9 @@ fn load_siblings_twice(dev: &Dev) {
     let bench = "bench --workload get --bucket beside --seconds 0.1 --warmup 0 --keys 20";
     let bench: Vec<&str> = bench.split(' ').collect();
     for _ in 0..2 {
-        dev.run(&bench).expect(0);
+        let warnings = dev.run(&bench).expect(0).stderr;
+        let has_warned = warnings.contains("not optimised");
+        assert_eq!(has_warned, cfg!(debug_assertions), "{warnings}");
     }
     let key = "bench-000000000007";
     let left = dev.run(&["get", key, "--bucket", "beside", "--json"]);

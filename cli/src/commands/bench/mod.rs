@@ -24,6 +24,9 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Every profile that leaves the CLI unoptimised has assertions, and none that ships does.
+const IS_OPTIMISED: bool = !cfg!(debug_assertions);
+
 #[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
     /// Workload to run
@@ -113,6 +116,12 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
         return Err(Failure::usage(
             "--batch does not work with a siblings bucket, because a multi-put passes no contexts",
         ));
+    }
+    if !IS_OPTIMISED && !common.json && args.worker.is_none() {
+        output::warning(
+            "this binary is not optimised, so these figures are far too low: \
+             measure with a package, or with the build of `make release-cli`",
+        );
     }
     let values = Values::new(args.value_size, seed);
     if !args.no_load {
@@ -249,6 +258,7 @@ fn to_json(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Value 
         "value_size": args.value_size,
         "keys": args.keys,
         "seed": args.seed,
+        "optimised": IS_OPTIMISED,
         "warmup_seconds": args.warmup,
         "seconds": tally.elapsed.as_secs_f64(),
         "operations": tally.operations(),
