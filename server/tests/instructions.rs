@@ -39,6 +39,7 @@ const PUTS: u64 = 1_024;
 const REQUESTS: u64 = 16;
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_the_hot_paths_have_not_grown() {
     if let Ok(case) = std::env::var(CASE) {
         return CASES.iter().find(|(name, _)| *name == case).unwrap().1();
@@ -70,7 +71,7 @@ fn count(case: &str) -> u64 {
         ])
         .arg(format!("--callgrind-out-file={}", profile.display()))
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", TEST])
+        .args(["--ignored", "--exact", TEST])
         .env(CASE, case)
         .output()
         .expect("valgrind is installed");

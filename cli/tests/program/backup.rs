@@ -234,6 +234,7 @@ fn invalid_backup_location_is_rejected_without_a_cluster() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_backup_names_an_unavailable_bucket_and_can_be_completed_without_it() {
     let dev = Dev::start();
     run(&dev, "bucket create pages --mode lww --replicas 1").expect(0);

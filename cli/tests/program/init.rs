@@ -296,6 +296,7 @@ fn waiting_for_nodes_that_are_stopped_or_starting_is_not_reported_as_an_error() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_founder_that_crashes_before_its_peers_have_the_view_leaves_one_cluster() {
     for loses_disk in [false, true] {
         let mut servers = Servers::new(3);

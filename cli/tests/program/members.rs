@@ -69,6 +69,7 @@ fn members(place: &Place) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_nodes_started_with_flags_join_are_replaced_and_leave() {
     let addresses = reserve_addresses(4);
     let place = place(addresses[0]);

@@ -24,6 +24,7 @@ fn on_terminal(dev: &Dev, line: &str, answer: &str) -> Done {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_decommission_below_the_replicas_warns_and_dev_restarts_without_the_nodes() {
     let dev = Dev::start_with(&[], Place::new());
     let [first, second, third] = [0, 1, 2].map(|at| dev.servers[at].1.clone());
@@ -48,7 +49,8 @@ fn long_tier_a_decommission_below_the_replicas_warns_and_dev_restarts_without_th
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs `script` of util-linux")]
+#[cfg(target_os = "linux")] // It needs `script` of util-linux.
+#[ignore = "long tier"]
 fn long_tier_a_decommission_below_the_replicas_asks_on_a_terminal() {
     let dev = Dev::start();
     let [first, second] = [0, 1].map(|at| &dev.servers[at].1);

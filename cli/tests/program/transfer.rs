@@ -142,6 +142,7 @@ fn exported(dev: &Dev, bucket: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
     let dev = Dev::start();
     let lines: String = (0..3_000)
@@ -195,6 +196,7 @@ fn long_tier_transfers_retry_while_nodes_are_down_and_can_be_resumed() {
 type Records = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_records_round_trip_although_the_cli_is_killed() {
     let dev = Dev::start();
     let records = records();
@@ -394,6 +396,7 @@ fn has_progress(state: &Path, progress: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_files_round_trip_although_the_cli_is_killed() {
     let dev = Dev::start();
     let files = files();

@@ -528,6 +528,7 @@ fn wal_that_cannot_be_synced_fails_the_open() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_checksums_are_hardware_accelerated() {
     if !cfg!(target_arch = "x86_64") {
         return;

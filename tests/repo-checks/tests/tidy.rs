@@ -105,6 +105,25 @@ fn no_debug_or_placeholder_markers_remain() {
     assert_clean(left, "finish the work, or describe what is missing and why");
 }
 
+/// The long tier runs every ignored test, and the other tiers run none.
+#[test]
+fn exactly_the_tests_of_the_long_tier_are_ignored() {
+    let mut mismatches = Vec::new();
+    for file in rust_files() {
+        for pair in numbered_lines(&file).windows(2) {
+            let is_ignored = pair[0].1.trim_start().starts_with("#[ignore");
+            let declaration = pair[1].1.trim_start().trim_start_matches("async ");
+            if is_ignored != declaration.starts_with("fn long_tier_") {
+                mismatches.push(pair[1].0.clone());
+            }
+        }
+    }
+    assert_clean(
+        mismatches,
+        "put `#[ignore = \"long tier\"]` directly above each `long_tier_` test, and above no other",
+    );
+}
+
 #[test]
 fn packages_of_other_languages_have_the_version_of_the_crates() {
     let version = format!("\"version\": \"{}\",", env!("CARGO_PKG_VERSION"));

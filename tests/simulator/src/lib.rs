@@ -25,6 +25,7 @@ pub mod control;
 pub mod floor_model;
 pub mod metadata_model;
 mod mixed;
+pub mod pins;
 pub mod recoveries;
 pub mod ring_model;
 pub mod rounds;

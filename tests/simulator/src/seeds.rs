@@ -4,8 +4,10 @@
     reason = "the elapsed time is only printed, and nothing depends on it"
 )]
 
+use crate::pins::report_stale;
 use crate::sim::{Coverage, Options, run};
 use crate::tier::{self, number};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -93,12 +95,13 @@ impl Seeds {
         println!("{coverage}");
         if seeds >= self.covered {
             let rest = range.end..range.start.saturating_add(self.count);
-            self.complete_coverage(coverage, pins.iter().copied().chain(rest));
+            self.complete_coverage(coverage, pins, rest);
         }
     }
 
     /// Runs more seeds until every required event has happened.
-    fn complete_coverage(&self, mut coverage: Coverage, mut more: impl Iterator<Item = u64>) {
+    fn complete_coverage(&self, mut coverage: Coverage, pins: &[u64], rest: Range<u64>) {
+        let mut more = pins.iter().copied().chain(rest);
         let mut missing = (self.missing)(&coverage);
         while !missing.is_empty() {
             let Some(seed) = more.next() else {
@@ -110,7 +113,9 @@ impl Seeds {
             }
             let left = (self.missing)(&coverage);
             for event in missing.iter().filter(|event| !left.contains(event)) {
-                println!("pin seed {seed} for {event}");
+                if !pins.contains(&seed) {
+                    report_stale(&format!("pin seed {seed} for {event}"));
+                }
             }
             missing = left;
         }

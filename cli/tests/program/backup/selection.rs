@@ -57,11 +57,13 @@ fn selective_restore_creates_a_missing_bucket_without_a_confirmation() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_retried_selective_restore_keeps_live_values_and_saved_siblings() {
     check_every_kind_of_bucket(false);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_resumed_selective_restore_keeps_live_values_and_saved_siblings() {
     check_every_kind_of_bucket(true);
 }

@@ -29,6 +29,7 @@ pub(super) fn capped(dev: &Dev, flags: &str) -> Gateway {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_slow_downloads_neither_exhaust_memory_nor_block_small_reads() {
     let dev = super::dev_with_every_mode();
     let flags = format!("{PATIENT} --body-memory 64MiB --request-timeout 10m");

@@ -53,6 +53,7 @@ impl Servers {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_founder_without_its_disk_waits_for_peers_and_replaces_itself() {
     let (mut servers, ids) = Servers::with_value();
     servers.kill(&[1, 2]);
@@ -64,6 +65,7 @@ fn long_tier_founder_without_its_disk_waits_for_peers_and_replaces_itself() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_two_nodes_without_disks_wait_for_the_unreachable_third() {
     let (mut servers, ids) = Servers::with_value();
     servers.signal(2, "STOP");
@@ -91,6 +93,7 @@ fn long_tier_two_nodes_without_disks_wait_for_the_unreachable_third() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_copy_of_a_running_nodes_bundle_does_not_replace_it() {
     let (servers, ids) = Servers::with_value();
     let mut command = servers.command(0);
@@ -102,6 +105,7 @@ fn long_tier_copy_of_a_running_nodes_bundle_does_not_replace_it() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_first_node_without_its_disk_defers_to_nodes_added_later() {
     let mut servers = Servers::new(1);
     servers.start(&[0]);
@@ -134,6 +138,7 @@ fn long_tier_first_node_without_its_disk_defers_to_nodes_added_later() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_nothing() {
     let (mut servers, ids) = Servers::with_value();
     // Its partitions cannot be rebuilt, so the first replacement stays unfinished.
@@ -164,6 +169,7 @@ fn long_tier_a_roll_onto_empty_directories_stops_at_the_second_node_and_loses_no
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
     let (mut servers, ids) = Servers::with_value();
     let elsewhere = reserve_addresses(1)[0].to_string();
@@ -204,6 +210,7 @@ fn long_tier_a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_cancelled_decommission_returns_the_partitions_to_the_node() {
     let mut servers = Servers::new(4);
     servers.start(&[0, 1, 2, 3]);

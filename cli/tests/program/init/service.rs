@@ -177,6 +177,7 @@ fn prepare_stop_without_a_view_passes_only_a_seed_that_is_down_or_starting() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_prepare_stop_waits_for_a_paused_node_until_it_is_killed() {
     let mut servers = Servers::new(3);
     servers.start(&[0, 1, 2]);

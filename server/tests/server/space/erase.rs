@@ -89,6 +89,7 @@ fn a_requested_compaction_rewrites_partly_covered_files() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_an_erasure_makes_one_pass_during_writes_and_leaves_no_deleted_value() {
     // The other records hold no bytes from the end of the noise.
     let secret = noise().slice(noise().len() - 32..);
@@ -127,6 +128,7 @@ fn an_erasure_drops_the_tombstones_of_a_newer_file_that_overlaps_no_other() {
 /// It counts the writes of the whole process, which nextest gives to this test alone.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "long tier"]
 fn long_tier_an_erasure_of_an_idle_store_writes_less_than_twice_its_size() {
     let written = || -> u64 {
         let text = std::fs::read_to_string("/proc/self/io").unwrap();

@@ -1,6 +1,7 @@
 //! Checks that the oracles detect deliberately injected bugs.
 
 use super::{Fault, Options, VARIANT, run};
+use crate::pins::check_pin;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -127,6 +128,7 @@ fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
         seed(first),
         first + 1
     );
+    check_pin(&format!("{fault:?}"), hint, seed(first));
 }
 
 /// The oracle that a seed violates.

@@ -4,6 +4,7 @@
 use annulet_ring::placement::planner::partitions_for;
 use annulet_simulator::control::removal::{self, Fault, Seen};
 use annulet_simulator::control::{Costs, REPLICAS, Shape, anti_entropy, figures, rebuild};
+use annulet_simulator::pins::check_pin;
 use annulet_simulator::tier;
 
 const QUICK: u64 = 200;
@@ -44,7 +45,7 @@ fn injected_faults_in_automatic_removal_are_detected() {
         };
         let seed = (pinned..pinned + 1_000).find(notices);
         let seed = seed.unwrap_or_else(|| panic!("{fault:?} was not detected"));
-        println!("{fault:?}: seed {seed}");
+        check_pin(&format!("{fault:?}"), pinned, seed);
         assert_eq!(removal::run(seed, None).err(), None, "without {fault:?}");
     }
 }

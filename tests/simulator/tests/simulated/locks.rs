@@ -44,6 +44,7 @@ fn a_contended_lock_survives_a_silent_replica() {
 mod faults {
     use super::*;
     use annulet_coordinator::client::Fault as Client;
+    use annulet_simulator::pins::check_pin;
     use annulet_simulator::sim::{Fault, run};
 
     /// The search starts at a seed that has detected the fault. An outdated one only costs time.
@@ -55,12 +56,12 @@ mod faults {
         };
         let mut seeds = (pinned..SEEDS.count).chain(0..pinned);
         let seed = seeds.find(|seed| run(*seed, options).is_err_and(|one| one.oracle == oracle));
-        println!("detected at seed {}", seed.expect("a seed detects it"));
+        check_pin(&format!("{fault:?}"), pinned, seed.expect("it is detected"));
     }
 
     #[test]
     fn unconditional_renewal_makes_two_holders() {
-        check(11, Client::LockRenewedBlindly, "exclusion");
+        check(51, Client::LockRenewedBlindly, "exclusion");
     }
 
     #[test]

@@ -90,6 +90,7 @@ fn assert_detected(broken: Broken, scenario: &Scenario, rule: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_each_epoch_has_at_most_one_decided_successor() {
     holds(&voter_handoff().deaths(1));
     holds(&contended());
@@ -102,6 +103,7 @@ fn long_tier_each_epoch_has_at_most_one_decided_successor() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_voter_replacement_stays_live_after_any_one_failure() {
     holds(&replaced().deaths(1));
 }
@@ -115,11 +117,13 @@ fn forced_reconfiguration_keeps_epochs_held_by_live_nodes() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_concurrent_forced_reconfigurations_leave_one_log() {
     holds(&one_voter().recoveries(2).deaths(1).returning());
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_partial_reconfiguration_never_switches_logs_silently() {
     holds(&one_voter().recoveries(1).deaths(1).partial().returning());
     holds(&one_voter().recoveries(2).deaths(1).partial());

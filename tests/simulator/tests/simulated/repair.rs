@@ -57,6 +57,7 @@ fn directed_scenarios_violate_no_invariant() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_touch_of_many_siblings_ends_before_replicas_are_compared() {
     let options = Options {
         repair: true,

@@ -92,6 +92,7 @@ fn assert_detected(broken: Broken, scenario: &Scenario) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_reads_see_completed_writes_across_moves() {
     holds(&Scenario::new(REPLACED, &one_write(1)).pushing());
     holds(&Scenario::new(ALL_REPLACED, &one_write(2)));
@@ -154,6 +155,7 @@ fn replica_that_regains_a_key_before_draining_keeps_its_data() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_two_writes_are_read_in_one_order() {
     let acts = [Act::write(1), Act::write(2), Act::read()];
     holds(&Scenario::new(ALL_REPLACED, &acts));
@@ -161,6 +163,7 @@ fn long_tier_two_writes_are_read_in_one_order() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_strong_key_has_one_history_across_moves() {
     holds(&Scenario::new(REPLACED, &two_changes(0)));
     holds(&Scenario::new(ALL_REPLACED, &two_changes(1)));
@@ -198,6 +201,7 @@ fn assert_detected_in_both_modes(broken: Broken) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_weakened_streaming_rules_are_detected() {
     assert_detected_in_both_modes(Broken::CopiedFromOne);
     assert_detected_in_both_modes(Broken::CopiedUnfenced);
@@ -231,6 +235,7 @@ fn keeping_stale_data_or_dropping_undrained_data_is_detected() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_weakened_fencing_rules_are_detected() {
     let write = Scenario::new(REPLACED, &one_write(1));
     assert_detected(Broken::Unfenced, &write);
@@ -247,6 +252,7 @@ fn long_tier_weakened_fencing_rules_are_detected() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_non_joint_quorums_and_missing_write_back_are_detected() {
     for broken in [
         Broken::CurrentRead,
@@ -282,6 +288,7 @@ fn across_a_local_move() -> [Scenario; 2] {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_local_move_keeps_quorum_writes_and_paxos_rounds() {
     across_a_local_move().iter().for_each(holds);
     let [write, _] = across_a_local_move();
@@ -289,6 +296,7 @@ fn long_tier_a_local_move_keeps_quorum_writes_and_paxos_rounds() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_a_local_majority_is_not_enough_for_a_new_replica() {
     for scenario in across_a_local_move() {
         assert_detected(Broken::LocalMajority, &scenario);
@@ -301,11 +309,13 @@ fn move_may_close_without_a_silent_minority_of_its_replicas() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_changes_survive_a_move_that_closes_without_a_silent_replica() {
     holds(&Scenario::new(REPLACED, &two_changes(0)).with_silent("A"));
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_five_replicas_lose_a_node_without_waiting_for_a_second_dead_one() {
     let removed = &["ABCDE", "ABCDE/ABCD", "ABCD"];
     let write = [Act::write(1).under(0), Act::read().under(2)];
@@ -314,6 +324,7 @@ fn long_tier_five_replicas_lose_a_node_without_waiting_for_a_second_dead_one() {
 
 /// A write can be on C, D and E alone, and a read on A and B.
 #[test]
+#[ignore = "long tier"]
 fn long_tier_move_must_wait_for_a_silent_majority_of_the_next_list() {
     let shrunk = &["ABCDE", "ABCDE/ABC", "ABC"];
     let acts = [Act::write(1).under(0), Act::read().under(2)];

@@ -246,11 +246,13 @@ fn try_all(cases: Cases) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_invariants_hold_for_concurrent_writes() {
     try_all(writes());
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_invariants_hold_with_retries() {
     try_all(retries());
 }
@@ -263,11 +265,13 @@ fn invariants_hold_with_hints() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_invariants_hold_with_crashes() {
     try_all(crashes());
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_invariants_hold_with_purge_floors() {
     try_all(floors());
 }

@@ -132,11 +132,13 @@ mod faults {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn long_tier_reads_that_ignore_promises_are_detected() {
         assert_detected(Fault::PromisesIgnored, 3);
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn long_tier_mistaking_a_promise_for_a_reservation_is_detected() {
         assert_detected(Fault::ReservationStretched, 3);
     }

@@ -58,6 +58,7 @@ mod faults {
     use super::*;
     use annulet_coordinator::client::Fault;
     use annulet_replica::rules::Fault as OwnerFault;
+    use annulet_simulator::pins::check_pin;
 
     /// Whether some history exposes the fault. The search starts at a seed that is known to.
     fn is_detected(hint: u64, change: impl Fn(&mut Setup)) -> bool {
@@ -67,8 +68,9 @@ mod faults {
             change(&mut setup);
             World::new(setup).run().check().is_err()
         });
-        println!("pinned at {hint}, detected at {found:?}");
-        found.is_some()
+        found
+            .inspect(|seed| check_pin("a fault", hint, *seed))
+            .is_some()
     }
 
     #[test]

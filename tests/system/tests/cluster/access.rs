@@ -3,7 +3,13 @@
 /// Runs each function against nodes with frames, and against nodes without. The first argument
 /// names the second test, and so selects its tier.
 macro_rules! on_both_transports {
-    ($http:ident: $($name:ident,)*) => {$(
+    (http: $($name:ident,)*) => {
+        $(on_both_transports!($name, http);)*
+    };
+    (long_tier_http: $($name:ident,)*) => {
+        $(on_both_transports!($name, #[ignore = "long tier"] long_tier_http);)*
+    };
+    ($name:ident, $(#[$attribute:meta])? $http:ident) => {
         mod $name {
             #[tokio::test(flavor = "multi_thread")]
             async fn frames() {
@@ -11,11 +17,12 @@ macro_rules! on_both_transports {
             }
 
             #[tokio::test(flavor = "multi_thread")]
+            $(#[$attribute])?
             async fn $http() {
                 super::$name(false).await;
             }
         }
-    )*};
+    };
 }
 
 mod matrix;

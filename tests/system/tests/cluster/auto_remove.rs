@@ -29,6 +29,7 @@ fn logged(cluster: &Cluster, text: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_down() {
     let place = |index| Place {
         zone: format!("z{}", index % 3),
@@ -89,6 +90,7 @@ async fn long_tier_a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_m
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_node_that_returns_after_its_removal_exits_and_keeps_its_data() {
     let mut cluster = Cluster::start(4).await;
     let admin = cluster.admin().await;

@@ -78,6 +78,7 @@ async fn check(cluster: &Cluster, name: &str, changed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     let options = Options {
         limits: "repair_ms = 500".into(),

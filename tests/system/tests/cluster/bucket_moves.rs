@@ -259,16 +259,19 @@ async fn grow_and_shrink_under_load(has_crashes: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_strong_bucket_grows_to_five_replicas_and_shrinks_under_load() {
     grow_and_shrink_under_load(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_strong_bucket_grows_and_shrinks_while_nodes_crash() {
     grow_and_shrink_under_load(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_buckets_of_every_mode_leave_a_region_without_a_trace() {
     let (mut cluster, admin) = start(&["eu", "us"], 3).await;
     admin.delete_bucket("strong").await.unwrap();
@@ -333,6 +336,7 @@ async fn long_tier_buckets_of_every_mode_leave_a_region_without_a_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_cancelled_move_returns_and_a_removed_node_is_named() {
     let (mut cluster, admin) = start(&["eu", "us"], 4).await;
     // With a single replica, removing a dead node would need its loss to be accepted.
@@ -388,6 +392,7 @@ async fn long_tier_cancelled_move_returns_and_a_removed_node_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_hung_replica_does_not_stall_every_partition_of_a_move() {
     let (cluster, admin) = start(&["eu", "us"], 3).await;
     create_in_eu(&admin, "orders", Mode::Strong).await;

@@ -68,6 +68,7 @@ async fn check(cluster: &Cluster, name: &str, count: usize, bytes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_burst_of_large_values_succeeds() {
     let cluster = slow_cluster().await;
     check(&cluster, "default", 80, 1 << 20).await;
@@ -75,6 +76,7 @@ async fn long_tier_a_burst_of_large_values_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_burst_of_small_values_succeeds() {
     let cluster = slow_cluster().await;
     check(&cluster, "default", 20_000, 100).await;
@@ -82,6 +84,7 @@ async fn long_tier_a_burst_of_small_values_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_multi_calls_of_large_values_succeed() {
     let cluster = slow_cluster().await;
     let value = Bytes::from(vec![7; 256 << 10]);
@@ -93,6 +96,7 @@ async fn long_tier_multi_calls_of_large_values_succeed() {
 }
 
 #[tokio::test(flavor = "current_thread")]
+#[ignore = "long tier"]
 async fn long_tier_queued_write_does_not_overwrite_a_later_one() {
     let cluster = slow_cluster().await;
     let bucket = bucket(&cluster, "default").await;
@@ -108,6 +112,7 @@ async fn long_tier_queued_write_does_not_overwrite_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_queued_calls_time_out_unsent_when_the_cluster_is_silent() {
     let cluster = slow_cluster().await;
     let bucket = bucket(&cluster, "default").await;

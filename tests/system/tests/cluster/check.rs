@@ -37,6 +37,7 @@ async fn check_sum(bucket: &Bucket, counting: Counting) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_history_is_linearizable_under_node_crashes_and_pauses() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;
@@ -67,6 +68,7 @@ async fn long_tier_history_is_linearizable_under_node_crashes_and_pauses() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_history_is_linearizable_across_a_network_partition() {
     use annulet::ReadOptions;
     use annulet_tests::cluster::regions::{Outage, Regions};

@@ -158,6 +158,7 @@ fn shorten_certificate(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_renewed_certificate_is_used_without_a_restart_or_a_failed_call() {
     let cluster = Cluster::start(3).await;
     shorten_certificate(&cluster);

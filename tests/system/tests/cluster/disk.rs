@@ -96,6 +96,7 @@ async fn check_all_readable(bucket: &Bucket, deleted: usize, taken: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_full_disks_accept_deletes_and_lose_nothing() {
     let Some((_disks, mut cluster)) = start().await else {
         return;
@@ -147,6 +148,7 @@ async fn long_tier_full_disks_accept_deletes_and_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_node_starts_and_serves_on_a_disk_filled_by_other_files() {
     let Some((disks, mut cluster)) = start().await else {
         return;
@@ -202,6 +204,7 @@ async fn long_tier_node_starts_and_serves_on_a_disk_filled_by_other_files() {
 
 /// Values of this size are stored inside their records, so a delete overwrites them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_deleting_small_values_frees_a_full_disk() {
     const BATCH: usize = 16;
     const SMALL_BYTES: usize = 4_000;
@@ -279,11 +282,13 @@ async fn expired_values_free_full_disks(nodes: usize, mode: Mode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_expired_strong_values_free_the_disk_of_a_single_node() {
     expired_values_free_full_disks(1, Mode::Strong).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_expired_values_free_the_disks_of_three_nodes_in_every_mode() {
     for &mode in Mode::ALL {
         expired_values_free_full_disks(NODES, mode).await;

@@ -18,6 +18,7 @@ async fn start() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long tier"]
 async fn long_tier_new_clients_and_restarted_nodes_work_while_each_lookup_takes_five_seconds() {
     let mut cluster = start().await;
     cluster.set_dns(Dns::Slow);

@@ -143,6 +143,7 @@ fn cut(cluster: &Cluster, nodes: &[usize], passage: Passage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_write_with_all_replicas_unreachable_is_delivered_later() {
     let (mut cluster, [targets, others]) = six("k").await;
     let client = cluster.client().await;

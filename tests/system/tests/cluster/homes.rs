@@ -213,6 +213,7 @@ async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_dead_node_is_rebuilt_while_another_region_is_unreachable() {
     let (mut cluster, admin) = start(&["eu", "us", "ap"]).await;
     // The dead node would be its region's only replica there, which is a real loss.

@@ -58,6 +58,7 @@ async fn idle(address: &str, tls: &Arc<ClientConfig>) -> TlsStream<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
     const CONNECTIONS: u64 = 10_000;
     const AT_ONCE: u64 = 50;
@@ -89,6 +90,7 @@ async fn long_tier_idle_connections_use_bounded_memory_and_block_no_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_connection_churn_leaks_no_memory() {
     const ROUND: usize = 1_500;
     let probe = Probe::begin("").await;
@@ -127,6 +129,7 @@ async fn long_tier_connection_churn_leaks_no_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_anonymous_connections_are_evicted_at_the_connection_limit() {
     const PLACES: u64 = 50;
     let probe = Probe::begin(&format!("connections = {PLACES}")).await;
@@ -174,6 +177,7 @@ async fn trickle(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: Vec<u8>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_slow_senders_are_disconnected() {
     const EACH: usize = 20;
     /// Far more bytes than can be sent before the deadline.
@@ -250,6 +254,7 @@ async fn flood(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
     const MOST: usize = 32 << 20;
     let probe = Probe::begin("idle_ms = 2000").await;
@@ -301,6 +306,7 @@ async fn long_tier_oversized_headers_are_rejected_without_being_buffered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_garbage_after_the_handshake_closes_only_its_connection() {
     let probe = Probe::begin("request_ms = 2000\nidle_ms = 2000").await;
     // Deterministic pseudo-random bytes.
@@ -331,6 +337,7 @@ async fn long_tier_garbage_after_the_handshake_closes_only_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_frame_floods_are_cut_off_or_tolerated() {
     const MOST: usize = 8 << 20;
     let probe = Probe::begin("idle_ms = 1000").await;

@@ -63,6 +63,7 @@ fn is_third(view: &View, id: NodeId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_after_the_loss_of_two_replicas_is_accepted_a_returning_node_exits() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.admin().await;
@@ -97,6 +98,7 @@ async fn long_tier_after_the_loss_of_two_replicas_is_accepted_a_returning_node_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_accepting_a_disk_loss_drops_only_unreplicated_keys() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.admin().await;

@@ -196,6 +196,7 @@ async fn expect_all(client: &Client, bucket: &str, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_list_length_grows_for_five_replicas_and_shrinks_again() {
     let mut cluster = Cluster::start(5).await;
     let admin = cluster.admin().await;
@@ -260,6 +261,7 @@ pub(super) async fn until_balanced(client: &Client, members: usize) -> Arc<View>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_cluster_grows_to_three_and_replaces_a_node_with_a_lost_disk() {
     let (mut cluster, client) = bootstrapped().await;
     fill(&client).await;
@@ -323,6 +325,7 @@ async fn long_tier_cluster_grows_to_three_and_replaces_a_node_with_a_lost_disk()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_cluster_file_member_with_a_lost_disk_is_refused_and_replaced() {
     let mut cluster = Cluster::start(3).await;
     // A bucket with one replica would lose data with the node.
@@ -359,6 +362,7 @@ async fn long_tier_cluster_file_member_with_a_lost_disk_is_refused_and_replaced(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_node_that_joins_in_a_new_region_receives_all_existing_data() {
     let place = |index: usize| Place {
         zone: format!("z{index}"),
@@ -484,6 +488,7 @@ async fn shrink_to_four(cluster: &mut Cluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_scaling_from_one_to_nine_to_four_nodes_loses_no_data() {
     let (mut cluster, client) = bootstrapped().await;
     // Quorums grow with the preference lists.
@@ -511,6 +516,7 @@ async fn long_tier_scaling_from_one_to_nine_to_four_nodes_loses_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_five_replicas_are_rebuilt_after_two_nodes_die_unless_a_smaller_bucket_blocks() {
     let mut cluster = Cluster::start(7).await;
     let admin = cluster.admin().await;

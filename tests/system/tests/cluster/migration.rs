@@ -104,6 +104,7 @@ fn tables(data: &Path) -> BTreeMap<PathBuf, u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_migration_frees_space_as_it_goes_and_resumes_after_every_kill() {
     let mut cluster = one_server();
     make_format_1(&mut cluster, KEYS).await;
@@ -146,6 +147,7 @@ async fn check_refused(cluster: &mut Cluster, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_corrupt_store_is_refused_and_left_untouched() {
     let mut cluster = one_server();
     make_format_1(&mut cluster, 400).await;
@@ -158,6 +160,7 @@ async fn long_tier_a_corrupt_store_is_refused_and_left_untouched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_without_enough_space_the_directory_is_left_untouched() {
     let mut cluster = one_server();
     let disk = match Disk::mount(&cluster.data(0), 100 << 20) {
@@ -173,6 +176,7 @@ async fn long_tier_without_enough_space_the_directory_is_left_untouched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_deleted_bucket_is_removed_with_its_values_even_after_a_kill() {
     let mut cluster = one_server();
     cluster.start_all().await;

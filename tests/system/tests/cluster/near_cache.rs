@@ -390,6 +390,7 @@ async fn a_notice_drops_the_entry_that_another_client_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_bulk_changes_invalidate_their_keys_and_missed_notices_invalidate_all() {
     let (mut cluster, writer) = start(1).await;
     let (client, relays) = cluster.relayed_client().await;

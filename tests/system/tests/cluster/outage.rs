@@ -180,6 +180,7 @@ async fn other_keys_and_lower_levels_are_served_by_the_last_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_timeouts_on_a_responsive_node_do_not_open_the_breaker() {
     let cluster = Cluster::start(1).await;
     let (options, relays) = relayed(&cluster, 1);
@@ -225,6 +226,7 @@ async fn queued_writes_fail_unsent_when_the_cluster_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_session_store_has_the_breaker_although_its_client_does_not() {
     let mut cluster = Cluster::start(1).await;
     let bucket = cluster
@@ -282,6 +284,7 @@ async fn silently_dropped_connections_cost_one_call() {
     clippy::disallowed_methods,
     reason = "blocking the only thread freezes the client"
 )]
+#[ignore = "long tier"]
 async fn long_tier_a_thawed_client_loses_no_call() {
     let (_cluster, _relays, bucket) = forgotten().await;
     std::thread::sleep(Duration::from_secs(8));

@@ -44,6 +44,7 @@ pub(crate) async fn verify_fingerprints(cluster: &Cluster) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_every_node_restarts_after_any_power_cut_and_keeps_its_durable_writes() {
     let (mut cluster, _) = start(Options {
         // The log is rotated every few hundred puts.

@@ -201,18 +201,11 @@ async fn read_repair_updates_a_replica_that_was_unreachable() {
         .put_with("k", "old", &write_at(Level::All))
         .await
         .unwrap();
+    let writer = cluster.client().await;
     cluster.relay(2).set(Passage::Refused);
-    // The write retries the third replica until its deadline, so wait for that to pass.
-    let limit = Duration::from_millis(100);
-    let write = WriteOptions {
-        timeout: Some(limit),
-        ..WriteOptions::default()
-    };
-    until("a quorum has the new value", async || {
-        bucket.put_with("k", "new", &write).await.is_ok()
-    })
-    .await;
-    tokio::time::sleep(limit).await;
+    writer.bucket("default").put("k", "new").await.unwrap();
+    // An open client would retry the third replica.
+    writer.close().await;
     cluster.relay(2).set(Passage::Open);
     until("all replicas answer", async || {
         let entry = bucket.get_with("k", &read_at(Level::All)).await;

@@ -108,6 +108,7 @@ async fn deleted_and_expired_keys_are_purged_in_every_mode_and_can_be_written_ag
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_purging_expired_keys_frees_their_disk_space() {
     const KEYS: usize = 100_000;
     let (cluster, admin) = start("").await;
@@ -131,6 +132,7 @@ async fn long_tier_purging_expired_keys_frees_their_disk_space() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_down_replica_delays_the_purge_and_resurrects_nothing() {
     let (mut cluster, admin) = start("hint_bytes = 0").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
@@ -163,6 +165,7 @@ async fn long_tier_down_replica_delays_the_purge_and_resurrects_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
     let (cluster, admin) = start("").await;
     let options = BucketOptions {
@@ -226,6 +229,7 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
     let mut cluster = Cluster::bootstrap_with(LIMITS).await;
     for _ in 0..2 {
@@ -275,6 +279,7 @@ async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
     let (cluster, admin) = start("").await;
     let kept = create(&admin, "kept", Mode::Lww).await;
@@ -300,6 +305,7 @@ async fn long_tier_a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_purged_lock_forgets_old_operations_and_its_versions_still_rise() {
     let (cluster, admin) = start("").await;
     let locks = create(&admin, "locks", Mode::Strong).await;

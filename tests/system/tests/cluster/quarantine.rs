@@ -340,6 +340,7 @@ async fn quarantined_hints_are_reported_until_an_admin_discards_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_the_summary_names_the_nodes_with_quarantined_hints() {
     let (it, [_]) = Fixture::with_hints().await;
     let line = format!("`annulet cluster hints`): {}\n", it.cluster.address(0));
@@ -448,6 +449,7 @@ async fn late_siblings_are_applied_once_beside_newer_values_and_harmless_ones_ar
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_an_apply_that_fails_or_is_killed_loses_no_hint() {
     let (mut it, keys) = Fixture::with_hints::<1_000>().await;
     assert!(it.cluster.stop(2));

@@ -67,6 +67,7 @@ async fn check(client: &Client) -> Result<(), String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_forced_reconfiguration_succeeds_and_a_lost_voter_rejoins() {
     let mut cluster = Cluster::start(5).await;
     let profile = cluster.admin_profile();

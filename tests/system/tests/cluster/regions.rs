@@ -76,6 +76,7 @@ async fn warm_up(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_each_level_waits_for_the_regions_that_it_names() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
@@ -160,6 +161,7 @@ fn disable_read_checks(config: &mut Config) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_local_reads_prefer_the_zone_and_stay_in_the_region() {
     let Some(mut regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
@@ -195,6 +197,7 @@ async fn long_tier_local_reads_prefer_the_zone_and_stay_in_the_region() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_configured_location_takes_precedence_over_latency() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY / 2).await else {
         return;
@@ -310,16 +313,19 @@ async fn survives(outage: Outage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_both_regions_serve_locally_while_their_link_is_down() {
     survives(Outage::Down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_both_regions_serve_locally_while_their_link_drops_packets() {
     survives(Outage::Silent).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_regions_converge_after_an_outage_without_read_repair() {
     /// The timeout of writes during the outage. Until it expires, the writer retries the other
     /// region.
@@ -374,6 +380,7 @@ async fn long_tier_regions_converge_after_an_outage_without_read_repair() {
 
 /// Reads at `all`, or a few at `quorum`, from either region repair writes that left no hints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_cross_region_reads_repair_writes_that_one_region_missed() {
     const KEYS: usize = 8;
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
@@ -412,6 +419,7 @@ async fn long_tier_cross_region_reads_repair_writes_that_one_region_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
@@ -445,6 +453,7 @@ async fn long_tier_a_strong_bucket_works_at_home_while_the_other_region_is_cut_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_local_put_crosses_the_link_once() {
     const PUTS: u64 = 50;
     const BYTES: u64 = 100 << 10;

@@ -85,6 +85,7 @@ async fn fill(cluster: &Cluster, bucket: &str, level: Level) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long tier"]
 async fn long_tier_a_full_repair_restores_missed_writes_and_buckets_show_their_size() {
     // Hints and background passes are a minute apart, so the command repairs the node first.
     let cluster = start("repair_ms = 60000\ndeliver_ms = 60000").await;
@@ -160,6 +161,7 @@ fn waiting(cluster: &Cluster) -> Child {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long tier"]
 async fn long_tier_a_node_that_is_down_delays_purging_and_fails_a_repair() {
     let mut cluster = start("").await;
     let admin = cluster.admin().await;
@@ -240,6 +242,7 @@ fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "long tier"]
 async fn long_tier_quarantined_hint_is_dropped_when_its_key_is_deleted() {
     let mut cluster = start("deliver_ms = 20").await;
     let hash = cluster.client().await.view().hash(1, b"k");

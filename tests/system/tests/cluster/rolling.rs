@@ -209,6 +209,7 @@ async fn restart_all(cluster: &mut Cluster, servers: usize, course: &LoadState) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_rolling_restart_under_load_fails_no_operation() {
     let servers = 4;
     let mut cluster = Cluster::prepared(Options::servers(servers));

@@ -141,6 +141,7 @@ async fn a_scan_reads_each_long_value_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_scan_misses_nothing_while_nodes_crash_and_restart() {
     let mut cluster = Cluster::start(5).await;
     let client = cluster.client().await;

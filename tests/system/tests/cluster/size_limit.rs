@@ -217,6 +217,7 @@ async fn refusals_store_nothing_and_name_the_quota_while_a_node_is_down() {
     clippy::disallowed_methods,
     reason = "the cluster must be down for a time"
 )]
+#[ignore = "long tier"]
 async fn long_tier_expired_values_that_wait_for_safe_time_are_named_with_the_remedy() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
@@ -255,6 +256,7 @@ async fn writers_that_outrun_eviction_wait_and_do_not_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_headers_wait_for_a_stopped_node_and_hide_its_old_values() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
@@ -333,6 +335,7 @@ async fn a_quota_refuses_growth_in_every_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_expired_values_leave_a_quota_without_being_read() {
     let cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
@@ -356,6 +359,7 @@ async fn long_tier_expired_values_leave_a_quota_without_being_read() {
     clippy::disallowed_methods,
     reason = "renewals are timed to race with expiry"
 )]
+#[ignore = "long tier"]
 async fn long_tier_renewals_survive_on_a_replica_that_missed_them_and_at_the_last_moment() {
     const KEYS: u32 = 60;
     const TTL: Duration = Duration::from_secs(8);

@@ -63,6 +63,7 @@ fn used(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_idle_node_frees_the_space_of_deleted_large_values() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
@@ -74,6 +75,7 @@ async fn long_tier_idle_node_frees_the_space_of_deleted_large_values() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_manual_compaction_frees_space_immediately() {
     let (cluster, bucket) = filled().await;
     delete_most(&bucket).await;
@@ -89,6 +91,7 @@ async fn long_tier_manual_compaction_frees_space_immediately() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_sigterm_during_compactions_stops_the_node_cleanly() {
     let (mut cluster, bucket) = filled().await;
     delete_most(&bucket).await;
@@ -116,6 +119,7 @@ async fn long_tier_sigterm_during_compactions_stops_the_node_cleanly() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_deleting_a_recently_written_bucket_frees_its_space() {
     let cluster = Cluster::start(1).await;
     let admin = cluster.admin().await;

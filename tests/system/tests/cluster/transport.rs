@@ -230,6 +230,7 @@ async fn an_oversized_request_is_refused_and_skipped() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_a_silent_client_is_pinged_and_then_disconnected() {
     let cluster = start("idle_ms = 3600000").await;
     let mut connection = open(&cluster).await;

@@ -24,6 +24,7 @@ fn status_kib(redis: &Redis, field: &str) -> usize {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_oversized_redis_requests_are_refused_on_an_open_connection() {
     let dev = Dev::start();
     let redis = start(&dev);
@@ -64,6 +65,7 @@ fn long_tier_oversized_redis_requests_are_refused_on_an_open_connection() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_unfinished_redis_requests_stay_within_the_budget() {
     let dev = Dev::start();
     let echo = format!("*2\r\n$4\r\nECHO\r\n$10000\r\n{:010000}\r\n", 0);
@@ -98,6 +100,7 @@ fn long_tier_unfinished_redis_requests_stay_within_the_budget() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_unread_redis_replies_stay_within_the_budget() {
     let dev = Dev::start();
     let redis = start(&dev);
@@ -126,6 +129,7 @@ fn long_tier_unread_redis_replies_stay_within_the_budget() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
     // The usual cap would count the unused address space of each script's stack and arena.
@@ -157,6 +161,7 @@ fn long_tier_scripts_that_exceed_their_limits_stay_within_the_memory_cap() {
 
 /// Later replies must not take the memory that an earlier command is waiting for.
 #[test]
+#[ignore = "long tier"]
 fn long_tier_redis_pipelines_can_read_more_than_the_budget() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
     let redis = Redis::start(&dev, "--db 0=default --body-memory 24MiB");
@@ -193,6 +198,7 @@ fn long_tier_redis_pipelines_can_read_more_than_the_budget() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "long tier"]
 fn long_tier_an_idle_redis_connection_takes_little_memory() {
     annulet_server::raise_open_files();
     let dev = Dev::start();

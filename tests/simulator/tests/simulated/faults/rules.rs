@@ -259,7 +259,7 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     assert_detected(
-        171_000_000_003_688,
+        400_000_000_003_688,
         Fault::Client(Client::CurrentListsWritten),
         &oracles,
     );

@@ -39,6 +39,7 @@ fn small_layout_moves_keep_quorum_writes_and_paxos_rounds() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_layout_moves_keep_quorum_writes() {
     for epochs in [REGION_ADDED, REGION_LEFT] {
         holds(&switching(epochs, &one_write(1)));
@@ -55,6 +56,7 @@ fn long_tier_layout_moves_keep_quorum_writes() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_layout_moves_keep_paxos_rounds() {
     let across = [Act::change(1, 1).under(0), Act::change(2, 2).under(2)];
     let overtaken = [Act::change(1, 1).under(2), Act::change(2, 2).under(0)];
@@ -67,6 +69,7 @@ fn long_tier_layout_moves_keep_paxos_rounds() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_clients_of_either_region_read_their_local_writes_across_a_layout_move() {
     for epochs in [
         SMALL_TO_ANOTHER_REGION,

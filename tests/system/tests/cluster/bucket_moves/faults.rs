@@ -75,16 +75,19 @@ async fn shrink_beside_a_recovering_replica(mode: Mode, durability: Durability) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_shrinking_waits_for_a_replica_with_a_torn_log() {
     shrink_beside_a_recovering_replica(Mode::Strong, Durability::Group).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_shrinking_waits_for_a_replica_that_lost_unsynced_writes() {
     shrink_beside_a_recovering_replica(Mode::Lww, Durability::Async).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_rebuild_beside_a_recovering_replica_waits_until_the_loss_is_accepted() {
     let (mut cluster, admin) = start(&[""], 4).await;
     admin.delete_bucket("single").await.unwrap();
@@ -114,6 +117,7 @@ async fn long_tier_rebuild_beside_a_recovering_replica_waits_until_the_loss_is_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_move_waits_and_says_why_when_its_target_loses_nodes() {
     let (mut cluster, admin) = start(&["eu", "us"], 3).await;
     for name in ["default", "async", "single", "strong"] {
@@ -151,6 +155,7 @@ async fn long_tier_move_waits_and_says_why_when_its_target_loses_nodes() {
 
 /// Follows the manual's steps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_bucket_returns_from_a_target_that_is_lost_halfway() {
     let (mut cluster, admin) = start(&["eu", "us"], 3).await;
     create_in_eu(&admin, "orders", Mode::Strong).await;

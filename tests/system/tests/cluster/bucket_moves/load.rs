@@ -63,16 +63,19 @@ async fn move_while_purging(mode: Mode) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_no_call_fails_while_a_purging_lww_bucket_moves() {
     move_while_purging(Mode::Lww).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_no_call_fails_while_a_purging_siblings_bucket_moves() {
     move_while_purging(Mode::Siblings).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_cache_and_quota_below_their_limits_lose_and_refuse_nothing_in_a_move() {
     const LIMIT_BYTES: u64 = 24 << 20;
     let (_cluster, admin) = start(&["eu", "us"], 3).await;

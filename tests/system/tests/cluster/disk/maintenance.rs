@@ -63,6 +63,7 @@ async fn until_status(cluster: &Cluster, flags: &str, expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_rebuild_that_does_not_fit_refuses_no_write_and_ends_with_a_new_node() {
     let Some((disks, mut cluster)) = start(4).await else {
         return;
@@ -116,6 +117,7 @@ async fn long_tier_a_rebuild_that_does_not_fit_refuses_no_write_and_ends_with_a_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_disk_that_fills_during_a_rebuild_is_named_and_does_not_block_a_new_node() {
     let Some((disks, mut cluster)) = start(4).await else {
         return;
@@ -153,6 +155,7 @@ async fn long_tier_a_disk_that_fills_during_a_rebuild_is_named_and_does_not_bloc
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_restore_that_does_not_fit_is_refused_or_stops_and_then_resumes() {
     let Some((disks, cluster)) = start(3).await else {
         return;
@@ -180,6 +183,7 @@ async fn long_tier_a_restore_that_does_not_fit_is_refused_or_stops_and_then_resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_a_bucket_move_that_does_not_fit_on_one_disk_is_refused_or_waits_for_it() {
     let Some((disks, cluster)) = start(4).await else {
         return;

@@ -155,6 +155,7 @@ async fn a_slow_consumer_gets_only_the_latest_state() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_a_watch_reports_an_outage_and_survives_restarts() {
     // A poll that delayed the shutdown would outlast this.
     let options = Options {
@@ -189,6 +190,7 @@ async fn long_tier_a_watch_reports_an_outage_and_survives_restarts() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_a_watch_follows_its_key_to_another_node() {
     let mut cluster = Cluster::bootstrap().await;
     let admin = cluster.admin().await;
@@ -235,6 +237,7 @@ async fn polls(cluster: &Cluster, node: usize, status: u16) -> f64 {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn long_tier_watches_work_beyond_the_poll_limit_of_a_node_and_closing_frees_their_polls() {
     let options = Options {
         limits: "connections = 16".into(),

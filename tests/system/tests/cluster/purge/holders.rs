@@ -154,6 +154,7 @@ impl Fixture {
 const DEAD: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_writes_at_available_survive_a_fallback_down_past_the_grace() {
     let mut fixture = Fixture::start("").await;
     let written = fixture.write_to_holder(Level::Available, false).await;
@@ -161,6 +162,7 @@ async fn long_tier_writes_at_available_survive_a_fallback_down_past_the_grace() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_writes_at_one_survive_a_former_replica_down_past_the_grace() {
     let mut fixture = Fixture::start("hint_bytes = 0").await;
     let written = fixture.write_to_holder(Level::One, true).await;

@@ -264,6 +264,7 @@ fn a_map_on_a_line_that_is_too_long_gets_advice() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_tier_an_indented_map_that_is_too_long_gets_advice() {
     check_long_map("{\n  \"a\": \"");
 }
