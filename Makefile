@@ -2,8 +2,10 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-# Stages take turns: they share cargo's locks, and each one's seconds are recorded.
+# Stages take turns, because they share cargo's locks.
+ifndef SIDE_BY_SIDE
 .NOTPARALLEL:
+endif
 
 STAGE := scripts/stage.sh
 # Tests, lints and the demo share one profile, so that libraries are compiled once.
@@ -15,16 +17,28 @@ FIXTURE := $(BUILT)/annulet-fixture
 export PYO3_BUILD_EXTENSION_MODULE := 1
 export PYO3_NO_PYTHON := 1
 
-# `quick` or `long`. Every stage reads it, so `make test-cluster TIER=long` runs one stage in full.
+# `quick`, its two parts `first` and `rest`, or `long`. Every stage reads it, so
+# `make test-cluster TIER=long` runs one stage in full.
 TIER ?= quick
 export TIER
+ifneq ($(filter-out first rest quick long,$(TIER))$(words $(TIER)),1)
+$(error TIER must be first, rest, quick or long, not '$(TIER)')
+endif
 # $(call by_tier,QUICK,LONG)
 by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
+# $(call by_part,FIRST,REST,WHOLE)
+by_part = $(if $(filter first,$(TIER)),$(1),$(if $(filter rest,$(TIER)),$(2),$(3)))
 
 # The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
 # packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
 NEEDS_FULL := packages optimised test-packages test-deploy
 NATIVE := $(if $(filter $(NEEDS_FULL),$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
+
+# How much our crates are optimised. They compile twice as fast at level 0, which is enough for the
+# demo and the first tier. Both levels share the compiled libraries.
+OPT_LEVEL = $(call by_part,0,1,1)
+cli quick-python tidy: OPT_LEVEL = $(if $(filter full,$(NATIVE)),1,0)
+export CARGO_PROFILE_QUICK_OPT_LEVEL = $(OPT_LEVEL)
 
 # One selection of packages and features for the demo and all tests, including the Python and Node
 # modules. Another selection would compile the client again. The fault hooks are inert unless a test
@@ -57,9 +71,22 @@ cli-reference: cli ## Write the manual's command reference from the CLI's help
 
 ##@ Test
 
-.PHONY: test
-test: setup test-unit test-cluster test-python test-node test-compat test-bench test-simulator
-test: ## The quick tier: what every change must pass
+LARGE_STAGES := test-cluster test-simulator test-bench
+# $(call run_tier,TIER)
+run_tier = scripts/totals.sh $(1) $(MAKE) --no-print-directory --keep-going stages TIER=$(1)
+.PHONY: test test-rest stages
+test: ## The first tier: unit tests, conformance on real nodes, released data and a few seeds
+	+@$(call run_tier,$(if $(filter file,$(origin TIER)),first,$(TIER)))
+test-rest: ## The other tests that every change must pass
+	+@$(call run_tier,rest)
+stages: setup test-unit $(call by_part,,$(LARGE_STAGES),$(LARGE_STAGES)) waiting-stages
+
+# Stages that mostly wait for their nodes run side by side. In the first tier, the simulator uses the
+# cores meanwhile.
+.PHONY: waiting-stages
+waiting-stages: setup-rust built fetch python-module node-module
+	@$(MAKE) $(call by_tier,SIDE_BY_SIDE=1 --jobs --output-sync,) $(addprefix --assume-old ,$^) \
+	    $(call by_part,test-simulator test-cluster,,) test-python test-node test-compat
 
 SIMULATION := test-simulator
 PROCESSES := test-unit test-cluster test-python test-node test-compat test-openapi test-redis \
@@ -76,59 +103,80 @@ test-long-processes: ## Real nodes, clients and gateways, and released versions
 test-long-packaging: ## Packages, source installs, deployments, Swift, adapters and documentation
 	@scripts/long.sh $(PACKAGING)
 
-.PHONY: built
+.PHONY: programs built
+programs: setup-build rocksdb
+	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins --examples
+# The first tier has every unit test, so the rest builds only integration tests.
+TEST_TARGETS = $(call by_part,--tests,--test '*',--tests)
 built: setup-build rocksdb
-	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins --tests
+	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins $(TEST_TARGETS)
 
-# .config/nextest.toml selects the tests of each tier.
-NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $(TIER)
+CLUSTER := binary_id(=annulet-tests::cluster)
+SIMULATOR := package(=annulet-simulator)
+# The first tier leaves out these integration tests, which are slow without optimisation.
+REST := kind(test) & (binary(=program) | binary(=server) | binary(=properties) \
+    | $(CLUSTER) & not test(/^conformance::/))
+PART = $(call by_part,& not ($(REST)),& ($(REST)),)
+NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) $(TEST_TARGETS) \
+    --profile $(call by_tier,quick,long --run-ignored all)
 # ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
 SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster
 test-unit: setup-rust built ## Unit and integration tests of the crates, and the repository checks
 	$(STAGE) $@ $(NEXTEST) \
-	    -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster)) $(SELECTED)'
+	    -E 'not ($(SIMULATOR) | $(CLUSTER)) $(PART) $(SELECTED)'
+# The first tier leaves out the searches for faults and the exhaustive checks. The rest runs every
+# suite again, with more seeds.
+FEW_SEEDS := (kind(lib) | not test(/(faults|_model|^clocks)::/))
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
 test-simulator: setup-rust built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
 ifeq ($(TIER),long)
-	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long -p annulet-simulator \
-	    -E 'all() $(SELECTED)'
+	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long --run-ignored all \
+	    -p annulet-simulator -E 'all() $(SELECTED)'
 	$(STAGE) $@-faults $(NEXTEST) \
-	    -E 'package(=annulet-simulator) & test(/faults/) $(SELECTED)'
+	    -E '$(SIMULATOR) & test(/faults/) $(SELECTED)'
 else
-	$(STAGE) $@ $(NEXTEST) \
-	    -E 'package(=annulet-simulator) $(SELECTED)'
+	@: >$(BUILT)/stale-pins
+	STALE_PINS=$(BUILT)/stale-pins $(STAGE) $@ $(NEXTEST) \
+	    -E '$(SIMULATOR) $(call by_part,& $(FEW_SEEDS),,) $(SELECTED)'
+	@cat $(BUILT)/stale-pins
 endif
 # A user namespace has no network, so `fetch` downloads what nextest reads.
-# The long tests mostly wait for timeouts and rebalances, so two of them share a core.
+# These tests mostly wait for timeouts and rebalances, so two of them share a core.
 test-cluster: setup-rust built fetch ## Real server processes
 	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
-	    $(call by_tier,,--test-threads $$((2 * $$(getconf _NPROCESSORS_ONLN)))) \
-	    -E 'binary_id(=annulet-tests::cluster) $(SELECTED)'
+	    --test-threads $$((2 * $$(getconf _NPROCESSORS_ONLN))) -E '$(CLUSTER) $(PART) $(SELECTED)'
 
 # The long tier tests the real wheel, whose module has no fault hooks.
 .PHONY: python-module
-python-module: setup-python built
+python-module: setup-python programs
 	$(STAGE) $@ scripts/python.sh $(call by_tier,copy,install) $(PROFILE)
 
 .PHONY: node-module
-node-module: setup-node built
+node-module: setup-node programs
 	$(STAGE) $@ scripts/node.sh copy $(PROFILE)
 
+# $(call pytest_part,DIRECTORY,FILE) gives FILE to the first tier, and the other files to the rest.
+pytest_part = $(call by_part,$(1)/$(2),$(1) --ignore $(1)/$(2),$(1))
 .PHONY: test-python
 test-python: python-module ## The Python package, against real servers
-	$(STAGE) $@ $(FIXTURE) scripts/python.sh run pytest bindings/python
+	$(STAGE) $@ $(FIXTURE) scripts/python.sh run pytest \
+	    $(call pytest_part,bindings/python,tests/test_conformance.py)
 
 .PHONY: test-adapters-python
 test-adapters-python: python-module ## Upstream suites of the Python adapters, Gunicorn and Celery
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python-adapters.sh
 
+NODE_TESTS := $(patsubst bindings/node/%,%,$(wildcard bindings/node/test/*.test.mjs))
+NODE_FIRST := test/conformance.test.mjs
 .PHONY: test-node
 test-node: node-module ## The Node package, against real servers
+ifneq ($(TIER),first)
 	$(STAGE) $@-types scripts/node.sh run tsc
-	$(STAGE) $@ $(FIXTURE) scripts/node.sh run sh -c \
-	    'node --test --test-concurrency=1 --test-reporter=spec test/*.test.mjs'
+endif
+	$(STAGE) $@ $(FIXTURE) scripts/node.sh run node --test --test-concurrency=1 --test-reporter=spec \
+	    $(call by_part,$(NODE_FIRST),$(filter-out $(NODE_FIRST),$(NODE_TESTS)),$(NODE_TESTS))
 
 .PHONY: test-adapters-node
 test-adapters-node: node-module ## The Keyv and Express stores, with frameworks installed from npm
@@ -142,8 +190,8 @@ test-sessions: python-module node-module ## One list of session scenarios, in ev
 .PHONY: test-compat
 test-compat: python-module node-module ## Compatibility with released data, names and programs
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
-	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/compat \
-	    $(call by_tier,-m 'not long',)
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest \
+	    $(call pytest_part,tests/compat,test_stored_data.py) $(call by_tier,-m 'not long',)
 
 .PHONY: test-regions
 test-regions: setup-rust python-module ## Regions over thin, lossy and cut links, as root
@@ -158,11 +206,11 @@ test-semver: setup-build ## The Rust API against those of the releases
 	$(STAGE) $@ scripts/semver.sh
 
 .PHONY: test-openapi
-test-openapi: setup-python built ## The gateway against its OpenAPI document, with schemathesis
+test-openapi: setup-python programs ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
 .PHONY: test-redis
-test-redis: setup built ## The gateway's Redis protocol, with real clients and beside Valkey
+test-redis: setup programs ## The gateway's Redis protocol, with real clients and beside Valkey
 	$(STAGE) $@-lint scripts/redis.sh lint
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/redis.sh test
 
@@ -175,7 +223,7 @@ test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S
 # The same packages as `make packages`, around the binaries of the tests.
 .PHONY: test-packages
 test-packages: export ANNULET_DIST := $(BUILT)/packages
-test-packages: setup built ## The packages, installs from git, and a new user's walk-through
+test-packages: setup programs ## The packages, installs from git, and a new user's walk-through
 	PACKAGE_PROFILE=$(PROFILE) PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@-build scripts/packages.sh
 	$(STAGE) $@ scripts/python.sh run pytest $(PACKAGE_TESTS)
 
@@ -200,14 +248,14 @@ test-platforms-build: setup-python setup-node
 	ANNULET_DIST=$(BUILT)/cross-packages PACKAGE_PROFILE=$(PROFILE) \
 	    $(STAGE) $@ scripts/packages/cross.sh $(CROSS)
 # The nodes and their client get a network with nothing but loopback.
-$(addprefix test-platforms-,$(EMULATED)): test-platforms-%: setup-python built \
+$(addprefix test-platforms-,$(EMULATED)): test-platforms-%: setup-python programs \
     $(if $(CROSS_PACKAGES),,test-platforms-build)
 	tests/platforms/system.sh install $(firstword $(subst -, ,$*))
 	$(STAGE) $@ tests/platforms/system.sh isolate $(FIXTURE) scripts/python.sh run \
 	    python tests/platforms/run.py $(or $(CROSS_PACKAGES),$(BUILT)/cross-packages) $(subst -, ,$*)
 
 .PHONY: test-swift
-test-swift: built ## The Swift package, against real servers
+test-swift: programs ## The Swift package, against real servers
 	$(STAGE) $@-generated scripts/swift.sh check $(PROFILE)
 	$(STAGE) $@-build scripts/swift.sh install $(PROFILE)
 	SWIFT_PACKAGE=examples/swift/sessions $(STAGE) $@-example scripts/swift.sh build
@@ -216,7 +264,7 @@ test-swift: built ## The Swift package, against real servers
 	@scripts/swift-changed.sh passed
 
 .PHONY: test-doc
-test-doc: built ## Examples in the documentation of the crates, the client's against real servers
+test-doc: programs ## Examples in the documentation of the crates, the client's against real servers
 	$(STAGE) $@ $(FIXTURE) cargo test --profile $(PROFILE) $(EVERYTHING) --doc
 
 # What the fuzzer finds stays in target/ until `fuzz-merge` is asked for.
@@ -294,8 +342,8 @@ optimised: setup-python dist-cli ## Only the packages' binary, as target/dist/an
 	$(STAGE) $@ scripts/packages/python.sh
 
 .PHONY: quick-python
-quick-python: setup-python cli ## Build the CLI, and install the Python client in target/python/venv
-	scripts/python.sh install $(PROFILE)
+quick-python: setup-python programs ## Build the CLI, and install the Python client in target/python/venv
+	scripts/python.sh copy $(PROFILE)
 
 PREFIX ?= /usr/local
 .PHONY: install-swift-lib

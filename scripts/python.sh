@@ -26,7 +26,18 @@ prepare() {
 # Removes the installed package, and sets `site` to the directory that held it.
 remove() {
     site=$(python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')
-    rm -rf "$site"/annulet "$site"/annulet-*.dist-info
+    rm -rf "$site"/{annulet,pytest_annulet} "$site"/annulet-*.dist-info
+}
+
+# Writes the metadata that the wheel would install, through which pytest finds the plugin.
+register() {
+    local version info
+    version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
+    info=$site/annulet-$version.dist-info
+    mkdir "$info"
+    printf 'Metadata-Version: 2.1\nName: annulet\nVersion: %s\n' "$version" >"$info/METADATA"
+    printf '[pytest11]\npytest_annulet = pytest_annulet\n' >"$info/entry_points.txt"
+    (cd "$site" && find annulet pytest_annulet "${info##*/}" -type f) | sed 's/$/,,/' >"$info/RECORD"
 }
 
 prepare
@@ -40,7 +51,8 @@ install)
     ;;
 copy)
     remove
-    cp -R "$package/python/annulet" "$site/"
+    cp -R "$package"/python/{annulet,pytest_annulet} "$site/"
+    register
     library=${CARGO_TARGET_DIR:-$root/target}/$2/lib_annulet
     [[ $(uname -s) == Darwin ]] && library+=.dylib || library+=.so
     cp "$library" "$site/annulet/_annulet.abi3.so"

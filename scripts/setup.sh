@@ -33,7 +33,6 @@ offered() { # package
 missing_packages() {
     need make make
     need c++ g++
-    need clang clang
     # bindgen, which writes the bindings to RocksDB, loads libclang when it runs.
     if [[ -z ${LIBCLANG_PATH:-} && $(uname -s) == Linux ]] &&
         ! compgen -G '/usr/lib/llvm-*/lib/libclang.so*' >/dev/null &&

@@ -3,28 +3,33 @@
 ##@ Benchmark
 
 # Every benchmark links the native libraries that ship, whichever profile it uses.
-ifneq ($(filter bench% soak scale% release-bindings dist-cli release-cli,$(MAKECMDGOALS)),)
+ifneq ($(filter bench% soak scale% release-bindings dist-cli release-cli tune-cli,$(MAKECMDGOALS)),)
 NATIVE := full
 endif
 
-# `dist` measures the packages' build, and `release` that of an install from source.
+# `dist` measures the packages' build, and `release` that of an install from source. `tune` is close
+# to `release`, and rebuilds far sooner.
 BUILD := dist
 unexport BUILD
-ifneq ($(filter-out dist release,$(BUILD))$(words $(BUILD)),1)
-$(error BUILD must be dist or release, not '$(BUILD)')
+ifneq ($(filter-out dist release tune,$(BUILD))$(words $(BUILD)),1)
+$(error BUILD must be dist, release or tune, not '$(BUILD)')
 endif
 MEASURED := $(dir $(BUILT))$(BUILD)
+# The build of the benchmarks that gain nothing from `dist`.
+PLAIN := $(subst dist,release,$(BUILD))
 # $(call install_client,LANGUAGE) builds a client, and installs it for tests.
 install_client = $(if $(filter dist,$(BUILD)),scripts/pgo.sh $(1)) scripts/$(1).sh install $(BUILD)
-.PHONY: dist-cli release-cli
+.PHONY: dist-cli release-cli tune-cli
 dist-cli: setup-build
 	$(STAGE) $@ scripts/pgo.sh cli scripts/packages/build-cli.sh
-release-cli: rocksdb
+release-cli: rocksdb ## Build the optimised server and CLI into target/release/annulet
 	$(STAGE) $@ cargo build --release -p annulet-cli
+tune-cli: rocksdb ## The same for speed work, into target/tune/annulet; benchmarks take BUILD=tune
+	$(STAGE) $@ cargo build --profile tune -p annulet-cli
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in the Makefile is that of `make fuzz`.
-COMPARE := $(if $(filter release,$(BUILD)),BIN_DIR=$(or $(BIN_DIR),$(MEASURED))) \
+COMPARE := $(if $(filter-out dist,$(BUILD)),BIN_DIR=$(or $(BIN_DIR),$(MEASURED))) \
     PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
 BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
 # Make must not expand the `$` of a regular expression.
@@ -51,10 +56,10 @@ bench-redis-py:
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
 .PHONY: bench-maintenance
-bench-maintenance: setup-python $(if $(ANNULET_BIN),,release-cli)
+bench-maintenance: setup-python $(if $(ANNULET_BIN),,$(PLAIN)-cli)
 bench-maintenance: ## Latency through a rebalance and beside neighbors; CASES=join runs one
-	scripts/python.sh install release
-	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
+	scripts/python.sh install $(PLAIN)
+	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))$(PLAIN)/annulet) \
 	    PYTHONPATH=tests/support:tests/benchmarks scripts/python.sh run \
 	    python -u -m maintenance $(CASES) $(addprefix --scale ,$(SCALE))
 
@@ -87,9 +92,9 @@ bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio r
 
 # The disk dominates these figures, so a `release` build is enough.
 .PHONY: bench-cold
-bench-cold: release-cli ## Data much larger than the cache, beside Kvrocks; CASES=recovery runs one
-	cargo build --release -p annulet-bench-peers
-	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks \
+bench-cold: $(PLAIN)-cli ## Data much larger than the cache, beside Kvrocks; CASES=recovery runs one
+	cargo build --profile $(PLAIN) -p annulet-bench-peers
+	ANNULET_BIN=$(dir $(BUILT))$(PLAIN)/annulet PYTHONPATH=tests/support:tests/benchmarks \
 	    python3 -u -m cold $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-regions
@@ -122,22 +127,24 @@ bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
 bench-memory: release-bindings ## Client memory over two million operations
 	@$(COMPARE).bindings memory
 
-# Storage uses the `quick` profile, because the released version that it compares with does.
-MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
+# By default, storage uses the `quick` profile, as does the release that it compares with.
+STORAGE := $(or $(filter tune,$(BUILD)),$(PROFILE))
 .PHONY: bench-storage bench-backup
-bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
-	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
+bench-storage: quick-python $(filter tune-cli,$(BUILD)-cli)
+bench-storage: ## Disk space, small scans and repair traffic; CASES=buckets runs one
+	ANNULET_BIN=$(dir $(BUILT))$(STORAGE)/annulet PYTHONPATH=tests/support scripts/python.sh run \
+	    python -u tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
 bench-backup: quick-python $(BUILD)-cli ## Time and memory of backup and restore; CASES="100 1000" in MB
 	ANNULET_BIN=$(MEASURED)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u \
 	    tests/benchmarks/backup.py $(SIZES)
 
 # RocksDB dominates these figures, so a `release` build is enough.
 .PHONY: bench-steady soak
-bench-steady: release-cli setup-python $(if $(filter sessions,$(or $(CASES),sessions)),quick-python)
+bench-steady: $(PLAIN)-cli setup-python $(if $(filter sessions,$(or $(CASES),sessions)),quick-python)
 bench-steady: ## Sustained loads beside Kvrocks, with plots; CASES=ttl NODES=1 MINUTES=4 runs one
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement tests/benchmarks/requirements.txt
-	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))release/annulet) \
+	ANNULET_BIN=$(or $(ANNULET_BIN),$(dir $(BUILT))$(PLAIN)/annulet) \
 	    PYTHONPATH=tests/support:tests/benchmarks scripts/python.sh run python -u -m steady $(CASES) \
 	    $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE)) $(if $(NODES),--nodes $(NODES)) \
 	    $(if $(STORES),--stores $(STORES))
@@ -153,8 +160,8 @@ release-bindings: setup $(BUILD)-cli
 
 .PHONY: scale scale-processes
 scale: ## The planner and the simulated control plane with up to 50,000 servers
-	cargo bench --profile dist -p annulet-ring -p annulet-simulator --bench scale --bench control
-scale-processes: built ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB
+	cargo bench --profile $(BUILD) -p annulet-ring -p annulet-simulator --bench scale --bench control
+scale-processes: programs ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB
 	$(STAGE) $@ $(BUILT)/annulet-hundred
 
 .PHONY: bench-setup

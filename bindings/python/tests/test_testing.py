@@ -11,12 +11,10 @@ import textwrap
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from importlib import metadata
 from pathlib import Path
 from typing import Any
 
 import pytest
-import tomllib
 from annulet import testing
 from annulet.testing import StartError, local_cluster
 from test_processes import PATIENCE
@@ -32,24 +30,12 @@ def project(
     temporary, site = tmp_path / "temporary files", tmp_path / "site"
     temporary.mkdir()
     site.mkdir()
-    if not any(metadata.distributions(name="annulet")):
-        install_plugin(site)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("ANNULET_BIN", scene["move"][0])
     monkeypatch.setenv("PYTHONPATH", str(site))
     monkeypatch.setenv("TMPDIR", str(temporary))
     yield tmp_path
     await_cleanup(tmp_path)
-
-
-def install_plugin(site: Path) -> None:
-    """Does what the wheel does, for the quick tier, which only copies the `annulet` directory."""
-    manifest = tomllib.loads((PACKAGE / "pyproject.toml").read_text())
-    ((name, module),) = manifest["project"]["entry-points"]["pytest11"].items()
-    for package in manifest["tool"]["maturin"]["python-packages"]:
-        (site / package).symlink_to(PACKAGE / "python" / package)
-    info = distribution(site, "annulet", "annulet/__init__.py")
-    (info / "entry_points.txt").write_text(f"[pytest11]\n{name} = {module}\n")
 
 
 def distribution(site: Path, name: str, file: str) -> Path:
