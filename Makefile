@@ -125,9 +125,9 @@ SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 test-unit: setup-rust built ## Unit and integration tests of the crates, and the repository checks
 	$(STAGE) $@ $(NEXTEST) \
 	    -E 'not ($(SIMULATOR) | $(CLUSTER)) $(PART) $(SELECTED)'
-# The first tier leaves out the searches for faults and the exhaustive checks. The rest runs every
-# suite again, with more seeds.
-FEW_SEEDS := (kind(lib) | not test(/(faults|_model|^clocks)::/))
+# The first tier has the suites that run three seeds each, and leaves out replays, searches for faults
+# and exhaustive checks. The rest runs every suite again, with more seeds.
+FEW_SEEDS := (kind(lib) | test(/_every_(promise|guarantee)$$|_lose_nothing$$|::replicas_converge/))
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
 test-simulator: setup-rust built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds

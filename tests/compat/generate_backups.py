@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from annulet import sync
 
 import stored
 from harness import Build
 
-MODES = ["lww", "siblings", "strong"]
+MODES: Final = ("lww", "siblings", "strong")
 KEYS = [f"key-{n}" for n in range(24)]
 YEAR_2200 = 7_258_118_400
 
