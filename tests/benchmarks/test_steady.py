@@ -34,6 +34,8 @@ def test_a_fast_start_does_not_count_towards_the_rate() -> None:
 def test_a_sawtooth_is_level_and_steady_growth_is_not() -> None:
     assert growth([100 + 10 * (second % 10) for second in range(600)]) <= GROWTH_MAX
     assert growth(range(600)) > GROWTH_MAX
+    for early_peak in ([200, 100, 100, 130], [100, 200, 100, 130]):
+        assert growth(early_peak) > GROWTH_MAX
 
 
 class Clock:

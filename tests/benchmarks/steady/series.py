@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
-from statistics import mean
+from statistics import mean, median
 from typing import TypeVar
 
 WINDOW_SECONDS = 5
-# A series is level if its mean in the last quarter is at most this multiple of an earlier one.
+# A series is level if its mean in the last quarter is at most this multiple of the median of
+# the earlier quarters' means, which one early peak cannot raise.
 # A peak would depend on whether a sample falls into a compaction, and a single earlier quarter on
 # the phase of the purge, which makes disk use swing by a fifth every two minutes.
 GROWTH_MAX = 1.1
@@ -73,7 +74,7 @@ def last_third(values: Sequence[T]) -> Sequence[T]:
 
 
 def growth(values: Sequence[float]) -> float:
-    """The mean of the last quarter against the highest of the others."""
+    """The mean of the last quarter against the median of the others."""
     quarter = max(len(values) // 4, 1)
     earlier = (values[-(back + 1) * quarter : -back * quarter] for back in (1, 2, 3))
-    return mean(values[-quarter:]) / max(mean(part) for part in earlier if part)
+    return mean(values[-quarter:]) / median(mean(part) for part in earlier if part)

@@ -20,6 +20,24 @@ const SLOW_SECONDS: u64 = 30;
 /// The locks cannot be poisoned, because the panics of seeds are caught.
 const NO_PANIC: &str = "no thread panics while it holds the lock";
 
+/// The long tier's seeds of the suites whose faults are injected. They are also the budgets within
+/// which those faults must be detected.
+pub mod long {
+    /// Without further features.
+    pub const PLAIN: u64 = 3_600;
+    /// With membership changes.
+    pub const MEMBERS: u64 = 800;
+    /// With batches.
+    pub const BATCHES: u64 = 400;
+    /// With anti-entropy, as the product runs.
+    pub const REPAIR: u64 = 2_400;
+    /// With bucket moves.
+    pub const MOVES: u64 = 600;
+
+    // With fewer, no tier would check how often events occur.
+    const _: () = assert!(PLAIN >= crate::sim::Coverage::RUNS_CHECKED_MIN);
+}
+
 /// Seeds of one test.
 #[derive(Clone, Copy, Debug)]
 pub struct Seeds {

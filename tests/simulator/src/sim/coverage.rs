@@ -356,8 +356,6 @@ const REQUIRED: &[(&str, &[&str])] = &[
 
 /// The number of runs that the counts in [`LEAST`] refer to.
 const RUNS_OF_LEAST: u64 = 10_000;
-/// The fewest runs in which [`LEAST`] is checked, in proportion.
-const RUNS_CHECKED_MIN: u64 = 3_000;
 
 /// Events that must happen repeatedly, because a single occurrence may miss a bug.
 const LEAST: &[(&str, &[(&str, u64)])] = &[
@@ -493,6 +491,9 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
 ];
 
 impl Coverage {
+    /// The fewest runs in which the least counts of events are checked, in proportion.
+    pub const RUNS_CHECKED_MIN: u64 = 3_000;
+
     /// Counts one occurrence of an event.
     pub(crate) fn hit(&mut self, group: &'static str, name: &'static str) {
         *self.counts.entry((group, name)).or_default() += 1;
@@ -544,7 +545,7 @@ impl Coverage {
 
     /// Events that were too rare. Small samples are not checked.
     fn too_rare(&self, runs: u64) -> Vec<String> {
-        if runs < RUNS_CHECKED_MIN {
+        if runs < Self::RUNS_CHECKED_MIN {
             return Vec::new();
         }
         let mut rare = Vec::new();

@@ -2,16 +2,9 @@
 
 use super::{Fault, Options, VARIANT, run};
 use crate::pins::check_pin;
+use crate::seeds::long;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Seeds within which a fault must be detected. Most are within a few hundred.
-const SEEDS: u64 = 10_000;
-/// The same for runs with bucket moves, which take several times as long.
-const SLOW_SEEDS: u64 = 600;
-/// The variants of an outdated hint that are tried before other seeds. A scenario that has shown a
-/// rare fault is far likelier than another to show it again.
-const VARIANTS: u64 = 1_500;
 
 /// The oracles that detect data lost with a replica, or during a move.
 pub const LOST: &[&str] = &[
@@ -34,7 +27,7 @@ pub fn assert_detected(hint: u64, fault: Fault, oracles: &[&str]) {
         fault,
         ..Options::default()
     };
-    search(options, hint, SEEDS, oracles);
+    search(options, hint, long::PLAIN, oracles);
 }
 
 /// The same as [`assert_detected`] in runs with membership changes.
@@ -47,7 +40,7 @@ pub fn assert_detected_with_members(hint: u64, fault: Fault, oracles: &[&str]) {
         elastic: true,
         ..Options::default()
     };
-    search(options, hint, SEEDS, oracles);
+    search(options, hint, long::MEMBERS, oracles);
 }
 
 /// The same as [`assert_detected`] in runs with batches.
@@ -60,7 +53,7 @@ pub fn assert_detected_with_batches(hint: u64, fault: Fault, oracles: &[&str]) {
         batches: true,
         ..Options::default()
     };
-    search(options, hint, SEEDS, oracles);
+    search(options, hint, long::BATCHES, oracles);
 }
 
 /// The same as [`assert_detected`] in runs with anti-entropy, crash recovery and purging.
@@ -73,7 +66,7 @@ pub fn assert_detected_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
         repair: true,
         ..Options::default()
     };
-    search(options, hint, SEEDS, oracles);
+    search(options, hint, long::REPAIR, oracles);
 }
 
 /// The same as [`assert_detected`] in runs with bucket moves.
@@ -87,19 +80,19 @@ pub fn assert_detected_with_moves(hint: u64, fault: Fault, oracles: &[&str]) {
         bucket_moves: true,
         ..Options::default()
     };
-    search(options, hint, SLOW_SEEDS, oracles);
+    search(options, hint, long::MOVES, oracles);
 }
 
-/// The order of a search: `hint`, its variants, and then the first `seeds` seeds.
+/// The `seeds` seeds of a search. The first quarter are `hint` and its variants, because a scenario
+/// that has shown a rare fault is far likelier than another to show it again.
 fn candidates(hint: u64, seeds: u64) -> Vec<u64> {
-    let variants = (0..VARIANTS.min(seeds / 4)).map(|number| hint + number * VARIANT);
-    variants.chain(0..seeds).collect()
+    let variants = (0..seeds / 4).map(|number| hint + number * VARIANT);
+    variants.chain(0..seeds - seeds / 4).collect()
 }
 
 fn search(options: Options, hint: u64, seeds: u64, oracles: &[&str]) {
     let fault = options.fault;
     let candidates = candidates(hint, seeds);
-    let seeds = candidates.len() as u64;
     let seed = |turn: u64| candidates[turn as usize];
     let next = AtomicU64::new(0);
     let first = AtomicU64::new(u64::MAX);

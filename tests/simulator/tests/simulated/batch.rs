@@ -1,6 +1,6 @@
 //! Seeded whole-cluster simulations with batched gets and writes.
 
-use annulet_simulator::seeds::Seeds;
+use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::{Coverage, Options};
 
 const SEEDS: Seeds = Seeds {
@@ -9,7 +9,7 @@ const SEEDS: Seeds = Seeds {
         batches: true,
         ..Options::PLAIN
     },
-    count: 400,
+    count: long::BATCHES,
     covered: 300,
     missing: Coverage::missing_of_batches,
 };

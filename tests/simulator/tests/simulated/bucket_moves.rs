@@ -1,6 +1,6 @@
 //! Seeded simulations in which buckets move during crashes, cuts, joins and purging.
 
-use annulet_simulator::seeds::Seeds;
+use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::{Coverage, Options, run};
 
 const SEEDS: Seeds = Seeds {
@@ -10,7 +10,7 @@ const SEEDS: Seeds = Seeds {
         mixes_features: true,
         ..Options::PLAIN
     },
-    count: 600,
+    count: long::MOVES,
     covered: 16,
     missing: Coverage::missing_of_bucket_moves,
 };

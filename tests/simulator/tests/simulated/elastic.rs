@@ -1,7 +1,7 @@
 //! Seeded whole-cluster simulations with membership changes and disk loss. `SEEDS=n` runs n seeds,
 //! and `SEED=n` replays one and prints its trace.
 
-use annulet_simulator::seeds::Seeds;
+use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::{Coverage, Options, run};
 use annulet_simulator::tier::by_tier;
 
@@ -11,7 +11,7 @@ const SEEDS: Seeds = Seeds {
         elastic: true,
         ..Options::PLAIN
     },
-    count: 800,
+    count: long::MEMBERS,
     covered: 500,
     missing: Coverage::missing_of_members,
 };

@@ -8,6 +8,8 @@ const MEMBERS: u64 = 1_000;
 
 /// Seeds of the quick tier.
 const QUICK: u64 = 200;
+/// Seeds with forced reconfigurations in the long tier.
+const RECOVERIES: u64 = 3_000;
 
 /// Runs the tier's seeds and asserts that every event counted by `happens` occurred.
 fn run(kind: Kind, long: u64, happens: fn(&Seen) -> Vec<usize>) {
@@ -60,7 +62,7 @@ fn members(seen: &Seen) -> Vec<usize> {
 
 #[test]
 fn no_node_silently_abandons_an_applied_epoch() {
-    run(Kind::Recoveries, 3_000, recoveries);
+    run(Kind::Recoveries, RECOVERIES, recoveries);
 }
 
 #[test]
@@ -99,7 +101,7 @@ mod faults {
 
     #[test]
     fn forced_reconfiguration_without_fencing_is_detected() {
-        let noticed = (0..10_000).find_map(|seed| {
+        let noticed = (0..RECOVERIES).find_map(|seed| {
             let why = World::new(seed, Kind::Unsealed).run().err()?;
             why.starts_with("fenced").then_some((seed, why))
         });

@@ -1,7 +1,7 @@
 //! Seeded whole-cluster simulations with anti-entropy, crash recovery and purging, and with any
 //! other features that the seed draws.
 
-use annulet_simulator::seeds::Seeds;
+use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::directed::{self, purging, recovery};
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
 
@@ -11,8 +11,7 @@ const SEEDS: Seeds = Seeds {
         mixes_features: true,
         ..Options::PLAIN
     },
-    // The most of any whole-cluster suite, because the product runs this way.
-    count: 2_400,
+    count: long::REPAIR,
     covered: 200,
     missing: Coverage::missing_of_repair,
 };

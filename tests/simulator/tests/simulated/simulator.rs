@@ -1,15 +1,14 @@
 //! Seeded whole-cluster simulations. `SEEDS=n` runs n seeds, and `SEED=n` replays one and prints
 //! its trace.
 
-use annulet_simulator::seeds::Seeds;
+use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::{Coverage, Options, run};
 use annulet_simulator::tier::by_tier;
 
 const SEEDS: Seeds = Seeds {
     test: "simulator::seeds_keep_every_promise",
     options: Options::PLAIN,
-    // Below 3,000, the coverage assertions do not check how often events occur.
-    count: 1_600,
+    count: long::PLAIN,
     covered: 1_000,
     missing: Coverage::missing,
 };
