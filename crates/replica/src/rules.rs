@@ -49,6 +49,7 @@ use crate::repair::fingerprints::{Fingerprints, Replaced};
 use crate::repair::marks::{LocalRangeState, RangeMarks};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
 use crate::storage::layout::{self, Stored, StoredValue};
+use crate::storage::rereads::Rereads;
 use crate::storage::{Batch, Change, Family, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::hash::{KeyHash, storage_key};
@@ -671,7 +672,11 @@ fn answer_read(
         }
         (None, Some(stored)) => {
             let record = fetch_value(store, read.bucket, &read.key, storage_key, stored);
-            record.map_or_else(|error| Answer::Refused(refusal(error)), found)
+            match record {
+                Ok(Some(record)) => found(record),
+                Ok(None) => Answer::Absent(Absent { floor }),
+                Err(error) => Answer::Refused(refusal(error)),
+            }
         }
     }
 }
@@ -703,35 +708,30 @@ fn refusal(error: StoreError) -> Refusal {
 const BUSY_RETRY_MS: u32 = 50;
 
 /// Fetches a record's value, if it has one. If the record was replaced between reading its entry
-/// and its separately stored value, both reads are repeated.
+/// and its separately stored value, both reads are repeated. Returns `None` if it was removed.
 fn fetch_value(
     store: &impl Store,
     bucket: u32,
     key: &[u8],
     storage_key: &Bytes,
     mut stored: Stored,
-) -> Result<(Head, Option<Bytes>), StoreError> {
-    /// To exhaust these, a writer would have to replace the record during every attempt.
-    const ATTEMPTS: usize = 8;
-    let keys = std::slice::from_ref(storage_key);
-    let mut why = String::new();
-    for _ in 0..ATTEMPTS {
+) -> Result<Option<(Head, Option<Bytes>)>, StoreError> {
+    let mut rereads = Rereads::default();
+    loop {
         let length = match stored.value {
-            StoredValue::Inline(value) => return Ok((stored.head, Some(value))),
-            StoredValue::Gone => return Ok((stored.head, None)),
+            StoredValue::Inline(value) => return Ok(Some((stored.head, Some(value)))),
+            StoredValue::Gone => return Ok(Some((stored.head, None))),
             StoredValue::Separate(length) => length,
         };
         let value = store.read_value(storage_key, length)?;
-        why = match value.map(|v| layout::decode_value(v, &stored.head.version, length)) {
-            Some(Ok(value)) => return Ok((stored.head, Some(value))),
+        let why = match value.map(|v| layout::decode_value(v, &stored.head.version, length)) {
+            Some(Ok(value)) => return Ok(Some((stored.head, Some(value)))),
             Some(Err(why)) => why,
             None => "the value of a stored record is missing".into(),
         };
-        let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
-        match decode_stored(entry, bucket, key)? {
+        match decode_stored(rereads.next(store, storage_key, why), bucket, key)? {
             Some(again) => stored = again,
-            None => break,
+            None => return Ok(None),
         }
     }
-    Err(StoreError::Corrupt(why))
 }

@@ -8,6 +8,7 @@
 pub mod durability;
 pub mod layout;
 pub mod memory;
+pub(crate) mod rereads;
 pub mod safe_time;
 
 use annulet_protocol::hash::{KeyHash, parse_storage_key};

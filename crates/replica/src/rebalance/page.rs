@@ -5,6 +5,7 @@ use crate::repair::fingerprints::Fingerprints;
 use crate::storage::layout;
 use crate::storage::layout::register as register_layout;
 use crate::storage::layout::siblings as siblings_layout;
+use crate::storage::rereads::Rereads;
 use crate::storage::{Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
@@ -322,12 +323,9 @@ pub(crate) fn complete(
     mut entry: Bytes,
     mut found: Option<Found>,
 ) -> Result<Option<CopiedEntry>, StoreError> {
-    /// To exhaust these, a writer would have to replace the record during every attempt.
-    const ATTEMPTS: usize = 8;
     let mode = mode_of(view, &key);
-    let keys = [key.clone()];
-    let mut why = String::new();
-    for _ in 0..ATTEMPTS {
+    let mut rereads = Rereads::default();
+    loop {
         let bytes = separate_bytes(mode, &entry)?;
         if bytes == 0 {
             let value = None;
@@ -341,19 +339,16 @@ pub(crate) fn complete(
             value,
         };
         // Verify the record as the target will, so that the source detects its own corruption.
-        match StreamedEntry::read(mode, &complete) {
-            Ok(_) => return Ok(Some(complete)),
-            Err(corruption) => why = corruption,
-        }
-        let again = store.read(Family::Records, &keys).pop();
-        match again.unwrap_or(Ok(None))? {
+        let Err(why) = StreamedEntry::read(mode, &complete) else {
+            return Ok(Some(complete));
+        };
+        match rereads.next(store, &key, why.clone())? {
             // The entry is unchanged, so a retry would fail too.
-            Some(again) if again == complete.entry => break,
+            Some(again) if again == complete.entry => return Err(StoreError::Corrupt(why)),
             Some(again) => entry = again,
             None => return Ok(None),
         }
     }
-    Err(StoreError::Corrupt(why))
 }
 
 /// The mode of the bucket of a storage key.

@@ -156,7 +156,10 @@ impl<'a> Reading<'a> {
             && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
             && self.scan.value_bytes_max > 0;
         let (head, value) = if wanted {
-            fetch_value(store, bucket, &name, &key, stored)?
+            match fetch_value(store, bucket, &name, &key, stored)? {
+                Some(record) => record,
+                None => return Ok(()),
+            }
         } else {
             let Stored { head, .. } = stored;
             (head, None)

@@ -16,7 +16,8 @@ use super::{
 use crate::hints::store::{HintRecord, StoredHint};
 use crate::repair::marks::LocalRangeState;
 use crate::storage::layout::siblings::{self as layout, Marks};
-use crate::storage::{Family, Store, StoreError};
+use crate::storage::rereads::Rereads;
+use crate::storage::{Store, StoreError};
 use annulet_protocol::codec::merged_bytes_max;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::limits::GRACE_MS;
@@ -653,18 +654,12 @@ fn load_again(
     key: &Bytes,
     entry: Option<Bytes>,
 ) -> Result<Siblings, StoreError> {
-    /// To exhaust these, a writer would have to replace the record during every attempt.
-    const ATTEMPTS: usize = 8;
     let mut entry = entry;
-    let mut last = StoreError::Corrupt(String::new());
-    for _ in 0..ATTEMPTS {
+    let mut rereads = Rereads::default();
+    loop {
         match load(store, key, entry) {
-            Ok(held) => return Ok(held.record),
-            Err(StoreError::Corrupt(why)) => last = StoreError::Corrupt(why),
-            Err(error) => return Err(error),
+            Err(StoreError::Corrupt(why)) => entry = rereads.next(store, key, why)?,
+            loaded => return loaded.map(|held| held.record),
         }
-        let again = store.read(Family::Records, std::slice::from_ref(key)).pop();
-        entry = again.unwrap_or(Ok(None))?;
     }
-    Err(last)
 }

@@ -17,6 +17,7 @@ use crate::acceptor::{Accepted, Acceptor, Rejection};
 use crate::repair::digest::register_dead_at;
 use crate::storage::layout::register::{self, Stored, StoredRegister};
 use crate::storage::layout::{INLINE_VALUE_BYTES_MAX, StoredValue};
+use crate::storage::rereads::Rereads;
 use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
@@ -491,13 +492,10 @@ fn show(
     storage_key: Bytes,
     mut entry: Result<Option<Bytes>, StoreError>,
 ) -> Result<Answer, StoreError> {
-    /// To exhaust these, a writer would have to replace the record during every attempt.
-    const ATTEMPTS: usize = 8;
     let most = value_bytes_max.map(u64::from);
-    let keys = [storage_key];
-    let mut why = String::new();
-    for _ in 0..ATTEMPTS {
-        let stored = unless_dead(decode_register(entry, &keys[0])?, floor);
+    let mut rereads = Rereads::default();
+    loop {
+        let stored = unless_dead(decode_register(entry, &storage_key)?, floor);
         let promised = stored.promised();
         let accepted = stored.accepted();
         let mut promise = Promise {
@@ -510,16 +508,15 @@ fn show(
         }) else {
             return Ok(Answer::Promise(Box::new(promise)));
         };
-        let value = store.read_value(&keys[0], shown.head.length.into())?;
-        match value.map(|v| register::decode_value(v, &shown.head)) {
+        let value = store.read_value(&storage_key, shown.head.length.into())?;
+        let why = match value.map(|v| register::decode_value(v, &shown.head)) {
             Some(Ok(value)) => {
                 shown.value = Some(value);
                 return Ok(Answer::Promise(Box::new(promise)));
             }
-            Some(Err(error)) => why = error,
-            None => why = "the value of a stored register is missing".into(),
-        }
-        entry = store.read(Family::Records, &keys).pop().unwrap_or(Ok(None));
+            Some(Err(why)) => why,
+            None => "the value of a stored register is missing".into(),
+        };
+        entry = rereads.next(store, &storage_key, why);
     }
-    Err(StoreError::Corrupt(why))
 }

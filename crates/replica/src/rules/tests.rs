@@ -24,6 +24,7 @@ use annulet_protocol::view::{Member, MemberState, Tip};
 use annulet_ring::placement::replicas::ReplicaSet;
 
 mod hinted;
+mod races;
 mod replication;
 mod siblings;
 mod strong;

@@ -5,7 +5,7 @@ use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use annulet_protocol::scan::{Page, PageKey};
 use proptest::prelude::*;
 
-fn whole(partition: u32) -> Scan {
+pub(super) fn whole(partition: u32) -> Scan {
     let (from, until) = KeyHash::token_range(partition, 2);
     Scan {
         bucket: GROUP,
