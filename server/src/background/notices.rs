@@ -58,6 +58,11 @@ fn log(state: &State, worker: Kind, notice: &Notice) {
             "recovering: these ranges are not served until they have been compared with the other \
              replicas"
         ),
+        Notice::AsyncWritesGivenUp(node) => tracing::warn!(
+            %node,
+            "recovered `async` buckets without a node that is being decommissioned and does not \
+             answer: writes from just before the crash that only that node had are lost"
+        ),
         Notice::Rebuilding(node) => {
             tracing::info!(%node, "rebuilding the replicas of an unreachable node");
         }

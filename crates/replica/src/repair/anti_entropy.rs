@@ -199,6 +199,7 @@ pub struct AntiEntropy {
     full: Option<Full>,
     /// The ranges whose next pass restores values that were dropped before they expired.
     dropped_early: BTreeSet<RangeId>,
+    given_up: BTreeSet<NodeId>,
     repaired: u64,
 }
 
@@ -352,6 +353,11 @@ impl AntiEntropy {
         self.loops.iter_mut().map(Cycles::take_read_bytes).sum()
     }
 
+    /// The nodes whose `async` writes a recovery has done without since the last call.
+    pub fn take_given_up(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.given_up)
+    }
+
     /// The ranges that wait for a scan, or for their comparison in the current cycles.
     pub fn ranges_left(&self) -> u64 {
         let compared: usize = self.loops.iter().map(Cycles::ranges_left).sum();
@@ -484,6 +490,7 @@ impl AntiEntropy {
         let Some((findings, number)) = self.loops[scope as usize].end(local) else {
             return;
         };
+        self.given_up.extend(&findings.given_up);
         let concluded = self.full.as_mut();
         let concluded = concluded.filter(|full| Some(full.report.number) == number);
         let is_awaited = concluded.is_some_and(|full| !full.conclude(scope, local, &findings));

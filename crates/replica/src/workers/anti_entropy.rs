@@ -206,6 +206,9 @@ impl Repairer {
     fn publish<S, J>(&mut self, node: &Node<'_, S>, local: &Local<'_, S>, plan: &mut Plan<J>) {
         let mut report = self.logic.report(node.id(), local.mono_ms);
         report.recovering_ranges = local.recovering_ranges();
+        for peer in self.logic.take_given_up() {
+            plan.notify(Notice::AsyncWritesGivenUp(peer));
+        }
         if (self.recovering == 0) != (report.recovering_ranges == 0) {
             plan.notify(Notice::Recovering(report.recovering_ranges));
         }

@@ -121,6 +121,8 @@ pub enum Notice {
     CorruptWaiting(usize),
     /// The number of ranges that the node has begun to recover, or 0 once it has finished.
     Recovering(u64),
+    /// `async` buckets have recovered without this node, which is being decommissioned.
+    AsyncWritesGivenUp(NodeId),
     /// Anti-entropy has pulled this many records.
     Repaired(u64),
     /// Anti-entropy has read this many bytes for its own requests.

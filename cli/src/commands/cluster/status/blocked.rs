@@ -112,10 +112,14 @@ impl Blocked {
         }
         if !self.recovering.is_empty() {
             lines.push(format!(
-                "BLOCKED: {} may have lost writes in a crash, and cannot recover them without \
-                 unreachable nodes that are being decommissioned: {to_go}",
+                "BLOCKED: {} may have lost writes in a crash, and after a torn log cannot recover \
+                 them without unreachable nodes that are being decommissioned: {to_go}",
                 ids(&self.recovering).join(",")
             ));
+            lines.push(
+                "  Otherwise the recovery ends by itself: wait while its number of ranges falls."
+                    .into(),
+            );
         }
         lines.push(
             "  The rebalance resumes when these nodes are reachable from the rest of the cluster."

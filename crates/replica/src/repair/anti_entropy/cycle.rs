@@ -75,6 +75,8 @@ pub(super) struct Findings {
     pub(super) unpulled: BTreeMap<NodeId, Vec<RangeId>>,
     /// Peers that did not answer, and are not asked again in this cycle.
     pub(super) silent: BTreeSet<NodeId>,
+    /// Silent peers without which a range of an `async` bucket has recovered.
+    pub(super) given_up: BTreeSet<NodeId>,
     /// Peers whose version has no anti-entropy.
     pub(super) outdated: BTreeSet<NodeId>,
     pub(super) delays: BTreeSet<PurgeDelay>,

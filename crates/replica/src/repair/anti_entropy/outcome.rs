@@ -80,7 +80,7 @@ impl Policy<'_> {
             }
             let own = compared.range_state.marks;
             let marks = if compared.range_state.loss.is_some() || own.stale {
-                recovered(local, compared)
+                recovered(local, compared, findings)
             } else {
                 self.proved(local, compared, safe_ms, findings)
             };
@@ -264,9 +264,10 @@ fn delay_by_time(
 /// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
 /// the others include one of them. That must hold across all regions and within this node's own.
 ///
-/// A replica whose loss was accepted is not needed. A cache also does without one that is being
-/// decommissioned and does not answer, because the rebuild of all buckets waits for its recovery.
-fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
+/// A replica whose loss was accepted is not needed. After an unclean stop, neither is one that is
+/// being decommissioned and does not answer. That gives up the `async` writes that only it has,
+/// because the rebuild of all buckets waits for this recovery.
+fn recovered<S>(local: &Local<'_, S>, compared: &Compared, findings: &mut Findings) -> Marks {
     let view = local.context.view;
     let node = local.replica.node;
     let mut marks = compared.range_state.marks;
@@ -280,14 +281,15 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
         marks.merged = floor;
         marks.floor = floor;
     }
-    let is_cache =
-        view.evicts(compared.range.bucket) && compared.range_state.loss == Some(Loss::Async);
-    let is_given_up = |other: NodeId| {
-        let is_leaving = view.member(other).is_some_and(|one| one.state.is_to_go());
-        let mut silent = compared.peers.iter().filter(|(_, one)| one.state.is_none());
-        is_lost(view, other) || is_cache && is_leaving && silent.any(|(peer, _)| *peer == other)
+    let is_gone = |other: &NodeId| {
+        compared.range_state.loss == Some(Loss::Async)
+            && view.member(*other).is_some_and(|one| one.state.is_to_go())
+            && findings.silent.contains(other)
     };
-    let is_enough = |replicas: &[NodeId]| {
+    let peers = compared.peers.iter().map(|(peer, _)| *peer);
+    let gone: Vec<_> = peers.filter(is_gone).collect();
+    let is_enough = |replicas: &[NodeId], given_up: &[NodeId]| {
+        let is_given_up = |other: NodeId| is_lost(view, other) || given_up.contains(&other);
         let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
         let others = || replicas.iter().filter(|other| **other != node);
         let needed = if fault!(local.replica, RecoveredFromOne) {
@@ -300,7 +302,14 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
     };
     let lists = || compared.replicas.regions.iter().map(|list| &list.nodes);
     let all: Vec<_> = lists().flatten().copied().collect();
-    if is_enough(&all) && lists().filter(|l| l.contains(&node)).all(|l| is_enough(l)) {
+    let recovers_without = |given_up: &[NodeId]| {
+        let mut own = lists().filter(|list| list.contains(&node));
+        is_enough(&all, given_up) && own.all(|list| is_enough(list, given_up))
+    };
+    if recovers_without(&gone) {
+        if !view.evicts(compared.range.bucket) && !recovers_without(&[]) {
+            findings.given_up.extend(gone);
+        }
         marks.stale = false;
         marks.recovered = true;
     }

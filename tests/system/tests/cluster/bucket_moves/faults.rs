@@ -88,6 +88,30 @@ async fn long_tier_shrinking_waits_for_a_replica_that_lost_unsynced_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long tier"]
+async fn long_tier_an_async_bucket_does_not_stop_the_rebuild_after_a_power_cut() {
+    let (mut cluster, admin) = start(&[""], 4).await;
+    admin.delete_bucket("single").await.unwrap();
+    succeed(
+        &cluster,
+        "bucket create scratch --mode lww --durability async",
+    );
+    let marks = Marks::new(10);
+    marks.write(&admin, "default").await;
+    (0..4).for_each(|node| cluster.kill(node));
+    for node in 0..3 {
+        cluster.restart(node).await;
+    }
+    succeed(&cluster, &format!("node leave {}", cluster.address(3)));
+    until_within(PHASE_MAX, "the dead node has left", async || {
+        (admin.newest_view().await).is_ok_and(|view| view.members.len() == 3)
+    })
+    .await;
+    marks.expect_stored(&admin, "default").await;
+    assert!(cluster.log(0).contains("that only that node had are lost"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn long_tier_rebuild_beside_a_recovering_replica_waits_until_the_loss_is_accepted() {
     let (mut cluster, admin) = start(&[""], 4).await;
     admin.delete_bucket("single").await.unwrap();
@@ -95,13 +119,14 @@ async fn long_tier_rebuild_beside_a_recovering_replica_waits_until_the_loss_is_a
     marks.write(&admin, "default").await;
     cluster.kill(3);
     cluster.kill(1);
+    wal::append_torn_record(&cluster.data(1));
     cluster.restart(1).await;
-    until_says(&cluster, 1, "ready, recovering").await;
+    until_says(&cluster, 1, "recovering").await;
     let dead = cluster.address(3);
     succeed(&cluster, &format!("node leave {dead}"));
     until("the status names the remedy", async || {
         let (_, text) = cluster.status(&[]);
-        text.contains("cannot recover them without") && text.contains("--accept-loss")
+        text.contains("recover them without") && text.contains("--accept-loss")
     })
     .await;
     let text = succeed(

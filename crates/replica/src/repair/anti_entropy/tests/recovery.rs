@@ -117,21 +117,24 @@ fn the_scans_and_pulls_of_a_recovery_have_the_priority_of_a_rebuild() {
 }
 
 #[test]
-fn only_a_cache_recovers_without_a_silent_replica_that_is_being_decommissioned() {
-    for (evicts, state, recovers) in [
-        (true, MemberState::Leaving, true),
-        (true, MemberState::Active, false),
-        (false, MemberState::Leaving, false),
+fn only_unsynced_writes_are_given_up_with_a_silent_replica_that_is_being_decommissioned() {
+    for (loss, state, is_up, recovers) in [
+        (Loss::Async, MemberState::Leaving, false, true),
+        (Loss::Async, MemberState::Leaving, true, true),
+        (Loss::Async, MemberState::Active, false, false),
+        (Loss::Synced, MemberState::Leaving, false, false),
     ] {
         let mut cluster = Cluster::new();
-        let limit = annulet_protocol::size_limit::SizeLimit::new(1 << 20, evicts);
-        cluster.view.tip.features.set_size_limit(ASYNC, Some(limit));
+        cluster.put(&[3], (ASYNC, "k"), Some("v"), None);
         cluster.view.members[2].state = state;
-        cluster.node(3).is_up = false;
-        cluster.restart(1, Some(Loss::Async));
+        cluster.node(3).is_up = is_up;
+        cluster.restart(1, Some(loss));
         cluster.run(10);
         let is_over = cluster.nodes[&1].marks.loss().is_none();
-        assert_eq!(is_over, recovers, "{evicts} {state:?}");
+        assert_eq!(is_over, recovers, "{loss:?} {state:?}");
+        assert_eq!(is_over && cluster.value(1, (ASYNC, "k")).is_some(), is_up);
+        let given_up = cluster.node(1).logic.take_given_up();
+        assert_eq!(given_up.len(), usize::from(recovers && !is_up));
     }
 }
 
