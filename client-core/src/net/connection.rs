@@ -110,6 +110,11 @@ impl Route<'_> {
         if is_certificate_trouble(error) {
             return unauthorized(&why);
         }
+        let kind = error.downcast_ref().map(io::Error::kind);
+        if let Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) = kind {
+            let cause = "the node may be stopping, or at its `limits.connections`";
+            return SendFailure::NotSent(format!("{why} ({cause})"));
+        }
         SendFailure::NotSent(why)
     }
 }

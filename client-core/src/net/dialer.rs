@@ -10,6 +10,7 @@ use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -68,13 +69,34 @@ impl Dialer {
         frames: Frames,
         limit: Duration,
     ) -> std::result::Result<Connection, SendFailure> {
-        let route = self.route(address);
-        self.within(
-            route,
-            limit,
-            Connection::open(route, self.tls.load_full(), frames),
-        )
-        .await
+        self.open_at(address, None, frames, limit).await
+    }
+
+    /// Like [`Dialer::open`], but connects only to `at`, if given. The certificate must still name
+    /// `address`.
+    pub(super) async fn open_at(
+        &self,
+        address: &str,
+        at: Option<SocketAddr>,
+        frames: Frames,
+        limit: Duration,
+    ) -> std::result::Result<Connection, SendFailure> {
+        let at = at.map(|at| at.to_string());
+        let mut route = self.route(address);
+        route.dial = at.as_deref().unwrap_or(route.dial);
+        let open = Connection::open(route, self.tls.load_full(), frames);
+        self.within(route, limit, open).await
+    }
+
+    /// See [`Resolver::next_alternative`].
+    pub(super) fn next_alternative(
+        &self,
+        seeds: &[String],
+        tried: &mut Vec<SocketAddr>,
+    ) -> Option<(String, SocketAddr)> {
+        let dialed = seeds.iter().map(|seed| self.route(seed).dial);
+        let (index, at) = self.resolver.next_alternative(dialed, tried)?;
+        Some((seeds[index].clone(), at))
     }
 
     /// Like [`Dialer::open`], but for operations. It first tries frames if `may_upgrade` is set.

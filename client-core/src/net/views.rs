@@ -11,6 +11,7 @@ use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,7 +57,8 @@ pub(crate) struct FetchedView {
 }
 
 /// Returns the first view that `wanted` accepts, given the node's address and the view. Nodes are
-/// asked in order, the next as soon as one fails or is silent for `next_after`.
+/// asked in order, the next as soon as one fails or is silent for `next_after`. The further
+/// addresses of their names come last.
 ///
 /// # Errors
 /// `Unauthorized` if a node rejects the client and none returns a view. `Unavailable` if no data
@@ -76,6 +78,7 @@ pub(crate) async fn fetch(
     };
     let mut last = Error::new(ErrorKind::Unavailable, no_source);
     let mut left = servers.into_iter().take(ASKED_MAX);
+    let (mut dialed, mut alternatives) = (Vec::new(), Vec::new());
     let mut asked = JoinSet::new();
     let arrives = watch::Sender::new(());
     let lookups = watch::Sender::new(0);
@@ -83,22 +86,30 @@ pub(crate) async fn fetch(
     let over = tokio::time::timeout(limit * LIMITS_MAX, silence);
     tokio::pin!(over);
     loop {
-        let more = left.next();
-        let waits = more.is_some();
-        if let Some(server) = more {
+        let more = match left.next() {
+            Some(server) => {
+                dialed.extend(server.1.is_none().then(|| server.0.clone()));
+                Some((server, None))
+            }
+            None => (dialer.next_alternative(&dialed, &mut alternatives))
+                .map(|(name, at)| ((name, None), Some(at))),
+        };
+        if let Some((server, at)) = more {
             let dialer = Arc::clone(dialer);
             let known = known.clone();
             let arrives = arrives.clone();
             let lookups = lookups.clone();
-            asked.spawn(async move {
+            let ask = async move {
                 if server.1.is_none() && !dialer.is_resolved(&server.0) {
                     lookups.send_modify(|running| *running += 1);
                     let resolved = dialer.resolve(&server.0).await;
                     lookups.send_modify(|running| *running -= 1);
                     resolved.map_err(|failure| failed(&server.0, failure))?;
                 }
-                ask(server, dialer, limit, known, arrives).await
-            });
+                ask(server, at, dialer, limit, known, arrives).await
+            };
+            // The failure at a name's first address says more than that at one where no node is.
+            asked.spawn(async move { ask.await.map_err(|error| at.is_none().then_some(error)) });
         } else if asked.is_empty() {
             return Err(last);
         }
@@ -111,11 +122,12 @@ pub(crate) async fn fetch(
                 }
                 // Keep `Unauthorized`: it comes from one node only, but explains more.
                 Some(Ok(Err(_))) if last.kind() == ErrorKind::Unauthorized => {}
-                Some(Ok(Err(error))) => last = error,
+                Some(Ok(Err(error))) => last = error.unwrap_or(last),
                 Some(Err(panic)) => last = Error::new(ErrorKind::Internal, panic.to_string()),
                 None => {}
             },
-            () = quiet(arrives.subscribe(), next_after, STALLED_AFTER), if waits => {}
+            // Even with no node left to ask, because a lookup may yet bring addresses.
+            () = quiet(arrives.subscribe(), next_after, STALLED_AFTER) => {}
             ended = &mut over => {
                 if last.kind() == ErrorKind::Unauthorized {
                     return Err(last);
@@ -156,6 +168,7 @@ async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duratio
 
 async fn ask(
     source: Source,
+    at: Option<SocketAddr>,
     dialer: Arc<Dialer>,
     limit: Duration,
     known: Known,
@@ -166,7 +179,7 @@ async fn ask(
     let mut connection = match open {
         Some(connection) => connection,
         None => dialer
-            .open(&address, Frames::Short, limit)
+            .open_at(&address, at, Frames::Short, limit)
             .await
             .map(Transport::Http)
             .map_err(fail)?,

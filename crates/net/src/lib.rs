@@ -102,6 +102,24 @@ impl Resolver {
         address.parse::<SocketAddr>().is_ok() || self.0.find(address).is_some_and(has_address)
     }
 
+    /// The next address of a seed's name to try on its own, which is then added to `tried`.
+    /// [`Resolver::connect`] stops at the first address that accepts the connection, and the kernel
+    /// of a node that hangs still does.
+    pub fn next_alternative<'a>(
+        &self,
+        seeds: impl IntoIterator<Item = &'a str>,
+        tried: &mut Vec<SocketAddr>,
+    ) -> Option<(usize, SocketAddr)> {
+        let untried = |(index, seed)| {
+            let mut others = self.0.find(seed)?.addresses.into_iter().skip(1);
+            Some((index, others.find(|address| !tried.contains(address))?))
+        };
+        let next = seeds.into_iter().enumerate().find_map(untried);
+        let next = next.filter(|_| tried.len() < ALTERNATIVES_MAX);
+        tried.extend(next.map(|(_, address)| address));
+        next
+    }
+
     /// Looks up those of the first [`WARMED_MAX`] addresses that were never looked up, so that they
     /// can be reached if DNS fails later. It also waits for the first lookups that are running.
     pub async fn warm(&self, addresses: impl IntoIterator<Item = String>) {
@@ -205,6 +223,8 @@ where
 
 /// The delay before the next address of a host name is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
+/// The most further addresses of seeds that one search for a view tries.
+const ALTERNATIVES_MAX: usize = 16;
 /// How long a connection waits for a fresh answer before it tries the last one.
 const FRESH_WAIT: Duration = Duration::from_millis(200);
 /// The most lookups that [`Resolver::warm`] runs at a time.

@@ -5,6 +5,7 @@ use super::founding::{self, Notice};
 use crate::cluster_file::{ClusterFile, MemberEntry};
 use crate::config::Config;
 use crate::error::ServerError;
+use crate::net;
 use crate::peers::link::Link;
 use crate::random;
 use crate::storage::identity::Claim;
@@ -216,7 +217,7 @@ async fn join(
 }
 
 /// Returns the first view that a seed provides, or all seeds' errors. The next seed is tried as
-/// soon as one fails or is slow.
+/// soon as one fails or is slow. The further addresses of their names come last.
 pub(super) async fn fetch_from_any(
     cluster: ClusterId,
     seeds: &[String],
@@ -224,32 +225,47 @@ pub(super) async fn fetch_from_any(
 ) -> Result<(View, Batch), Vec<String>> {
     let mut left = seeds.iter();
     let mut asked = FuturesUnordered::new();
-    let mut why = Vec::new();
+    let (mut why, mut alternatives) = (Vec::new(), Vec::new());
     loop {
-        let next = left.next();
+        let next = left.next().map(|seed| (seed, seed.clone())).or_else(|| {
+            let names = seeds.iter().map(String::as_str);
+            let (index, at) = net::RESOLVER.next_alternative(names, &mut alternatives)?;
+            Some((&seeds[index], at.to_string()))
+        });
         if next.is_none() && asked.is_empty() {
             return Err(why);
         }
-        asked.extend(next.map(|seed| ask(cluster, seed, tls)));
+        asked.extend(next.map(|(seed, dial)| ask(cluster, seed, dial, tls)));
         tokio::select! {
             Some(first) = asked.next() => match first {
                 Ok(first) => return Ok(first),
                 Err(error) => why.push(error),
             },
-            () = sleep(NEXT_AFTER), if next.is_some() => {}
+            // Even with no seed left to ask, because a lookup may yet bring addresses.
+            () = sleep(NEXT_AFTER) => {}
         }
     }
 }
 
-async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
-    let first = timeout(FETCH_TIMEOUT, fetch_view(cluster, seed, tls)).await;
+async fn ask(
+    cluster: ClusterId,
+    seed: &str,
+    dial: String,
+    tls: &Tls,
+) -> Result<(View, Batch), String> {
+    let first = timeout(FETCH_TIMEOUT, fetch_view(cluster, seed, &dial, tls)).await;
     let first = first.unwrap_or_else(|_| Err("timed out".into()));
     first.map_err(|error| format!("`{seed}`: {error}"))
 }
 
 /// Fetches a seed's view, and the records of the epochs that led to it.
-async fn fetch_view(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
-    let mut link = Link::open(cluster, tls, seed).await?;
+async fn fetch_view(
+    cluster: ClusterId,
+    seed: &str,
+    dial: &str,
+    tls: &Tls,
+) -> Result<(View, Batch), String> {
+    let mut link = Link::open_at(cluster, tls, seed, dial).await?;
     let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
     let view = codec::decode_view(&body).map_err(|error| error.to_string())?;
     if view.cluster != cluster {

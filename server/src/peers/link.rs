@@ -298,8 +298,21 @@ impl Link {
     /// # Errors
     /// If connecting or the handshake fails, or the certificate is not a peer's.
     pub(crate) async fn open(cluster: ClusterId, tls: &Tls, address: &str) -> Result<Self, String> {
+        Self::open_at(cluster, tls, address, address).await
+    }
+
+    /// Like [`Self::open`], but connects to `dial`. The certificate must still name `address`.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub(crate) async fn open_at(
+        cluster: ClusterId,
+        tls: &Tls,
+        address: &str,
+        dial: &str,
+    ) -> Result<Self, String> {
         let name = tls::name_at(address)?;
-        let stream = net::connect(address)
+        let stream = net::connect(dial)
             .await
             .map_err(|error| error.to_string())?;
         let (stream, meter) = Metered::new(stream);

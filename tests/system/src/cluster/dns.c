@@ -1,6 +1,7 @@
 // A name server for the hosts under `.test`, which all have the address 127.0.0.1. It is loaded
 // with LD_PRELOAD. While the file $DNS_STATE.slow exists, each lookup takes as long as it does when
 // the first of two name servers is down. While $DNS_STATE.down exists, each one fails.
+// While $DNS_STATE.two exists, each host has the address 127.0.0.2 first.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <netdb.h>
@@ -26,6 +27,13 @@ int getaddrinfo(const char *host, const char *service, const struct addrinfo *hi
     }
     if (is_set("slow")) {
         sleep(5);
+    }
+    if (is_set("two") && real("127.0.0.2", service, hints, found) == 0) {
+        struct addrinfo *last = *found;
+        while (last->ai_next != NULL) {
+            last = last->ai_next;
+        }
+        return real("127.0.0.1", service, hints, &last->ai_next);
     }
     return real("127.0.0.1", service, hints, found);
 }

@@ -10,6 +10,8 @@ pub enum Dns {
     Working,
     Slow,
     Down,
+    /// Each name has the address 127.0.0.2 before its node's.
+    TwoAddresses,
 }
 
 impl Cluster {
@@ -34,7 +36,11 @@ impl Cluster {
 
     /// Changes the name server for all processes.
     pub fn set_dns(&self, dns: Dns) {
-        for (state, suffix) in [(Dns::Slow, ".slow"), (Dns::Down, ".down")] {
+        for (state, suffix) in [
+            (Dns::Slow, ".slow"),
+            (Dns::Down, ".down"),
+            (Dns::TwoAddresses, ".two"),
+        ] {
             if dns == state {
                 std::fs::write(self.dns_state(suffix), "").expect("writes a file");
             } else {

@@ -78,3 +78,16 @@ async fn the_status_is_degraded_while_a_node_cannot_resolve_its_peers() {
     cluster.mend_dns();
     cluster.run("cluster status --wait --check --timeout 60s");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::disallowed_methods, reason = "it stands in for a node")]
+async fn a_new_client_connects_while_the_first_address_of_its_only_seed_hangs() {
+    let mut cluster = Cluster::prepared_with_names(&Options::servers(1));
+    cluster.restart(0).await;
+    let address = cluster.address(0);
+    let (_, port) = address.rsplit_once(':').unwrap();
+    // It never accepts, but its kernel completes the connections.
+    let _hung = std::net::TcpListener::bind(format!("127.0.0.2:{port}")).unwrap();
+    cluster.set_dns(Dns::TwoAddresses);
+    assert!(cluster.run("bucket show default").contains("lww"));
+}
