@@ -679,3 +679,19 @@ tests:
             exp_annotations:
               summary: Bucket stuck accumulates headers while purging is delayed.
               runbook: docs/operations/troubleshooting.md#headers-accumulate-in-a-cache
+
+  - name: one node is at its connection limit, and another closes idle connections
+    input_series:
+      - series: annulet_connections_closed_total{job="annulet",instance="kv-1",why="room"}
+        values: 0x10 1+1x10
+      - series: annulet_connections_closed_total{job="annulet",instance="kv-2",why="idle"}
+        values: 0+60x20
+    alert_rule_test:
+      - { alertname: AnnuletConnectionLimit, eval_time: 12m, exp_alerts: [] }
+      - alertname: AnnuletConnectionLimit
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 closes connections to stay within limits.connections.
+              runbook: docs/operations/troubleshooting.md#connection-limit

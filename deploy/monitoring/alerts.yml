@@ -63,6 +63,15 @@ groups:
           summary: '{{ $labels.instance }} keeps refusing requests because it is overloaded.'
           runbook: docs/operations/troubleshooting.md#overload
 
+      - alert: AnnuletConnectionLimit
+        expr: |
+          sum without (why) (rate(annulet_connections_closed_total{why=~"room|limit"}[15m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} closes connections to stay within limits.connections.'
+          runbook: docs/operations/troubleshooting.md#connection-limit
+
   - name: annulet-storage
     rules:
       # The default of limits.disk_soft_percent.

@@ -118,9 +118,9 @@ pub enum Compression {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// The most open connections, at least 1. At the limit, a new connection evicts an idle one:
-    /// unauthenticated ones first, then the least recently used. If none is idle, it waits in the
-    /// listen backlog. An idle connection takes about 45 KiB of memory. The limit is lowered if the
+    /// The most open connections, at least 1. A sixteenth is reserved for new connections, peers
+    /// and operators. Beyond the rest, a client evicts the least recently used idle connection, or
+    /// is refused. An idle connection takes about 45 KiB of memory. The limit is lowered if the
     /// process has too few file descriptors.
     pub connections: usize,
     /// The most concurrent requests per connection, at least 1. An unauthenticated connection gets

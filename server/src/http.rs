@@ -281,6 +281,7 @@ pub(crate) async fn handle(
     state: Arc<State>,
     origin: Origin,
     request: Request<Arriving>,
+    reached_limit: Option<usize>,
 ) -> Response {
     let endpoint = Endpoint::at(request.uri().path());
     let method = request.method().clone();
@@ -295,6 +296,24 @@ pub(crate) async fn handle(
             FailureKind::NotFound,
             format!("no such endpoint: `{}`", request.uri().path()),
         )),
+        // Monitoring must see a node that is at its limit.
+        Some(endpoint)
+            if let Some(limit) = reached_limit
+                && !matches!(
+                    endpoint,
+                    Endpoint::Health | Endpoint::Ready | Endpoint::Metrics
+                ) =>
+        {
+            let why = format!(
+                "the node is at its connection limit, and none is idle: raise \
+                 `limits.connections`, which is {limit}, or use fewer clients"
+            );
+            Err(refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                FailureKind::Overloaded,
+                why,
+            ))
+        }
         Some(endpoint) => {
             IN_REQUEST
                 .scope((), answer(&state, &origin, endpoint, request))

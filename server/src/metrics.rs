@@ -318,8 +318,7 @@ impl Metrics {
         let help = "1 while the latest sync of the write-ahead log has taken over a second";
         r.register("disk_slow", help, self.disk_slow.clone());
         r.register("connections", "Open connections", self.connections.clone());
-        let help =
-            "Connections closed because they were idle, stalled or revoked, or to free a slot";
+        let help = "Connections closed because they were idle, stalled or revoked, or at the limit";
         r.register("connections_closed", help, self.closed.clone());
         r.register(
             "handshakes_failed",

@@ -8,7 +8,7 @@ use super::unread::{Unread, Waiting};
 use super::{Origin, audit, frames, handle, handshake};
 use crate::budget::Budget;
 use crate::state::State;
-use crate::tls::role::Caller;
+use crate::tls::role::{Caller, Role};
 use crate::tls::{ALPN_H2, Tls};
 use futures_util::FutureExt;
 use http::{Request, Response, StatusCode};
@@ -173,9 +173,14 @@ fn serve_requests(
             .identify(session.peer_certificates(), cluster),
     );
     let is_known = matches!(*caller, Caller::Known { .. });
-    if is_known {
-        slot.mark_authenticated();
-    }
+    let may_stay = matches!(
+        *caller,
+        Caller::Known {
+            role: Role::Peer | Role::Admin,
+            ..
+        }
+    );
+    let admitted = (is_known || state.open_data).then(|| slot.authenticate(may_stay));
     let h2 = session.alpn_protocol() == Some(ALPN_H2);
     let service = Service {
         requests: slot.requests(),
@@ -183,6 +188,7 @@ fn serve_requests(
         memory: state.memory.for_one(),
         state,
         origin: Origin { caller, address },
+        reached_limit: admitted.and_then(Result::err),
     };
     if !h2 {
         return serve_http1(stream, service, stop, slot);
@@ -279,6 +285,7 @@ async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) ->
         state,
         origin,
         unread,
+        reached_limit,
         ..
     } = service;
     let idle = Duration::from_millis(state.limits.idle_ms);
@@ -286,12 +293,13 @@ async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) ->
     let why = tokio::select! {
         () = await_stop(&mut stop) => return None,
         why = slot.closing(idle) => why,
+        () = tokio::time::sleep(IDLE_GRACE), if reached_limit.is_some() => Closing::Limit,
         () = unread.stalled(stalled) => Closing::Stalled,
         () = state.links.tls.revocation_of(&origin.caller) => Closing::Revoked,
     };
     slot.count(why);
     match why {
-        Closing::Idle | Closing::Revoked => Some(IDLE_GRACE),
+        Closing::Idle | Closing::Limit | Closing::Revoked => Some(IDLE_GRACE),
         // Its slot or memory is needed, so the close is announced only if that does not block.
         Closing::Slots | Closing::Stalled => Some(Duration::ZERO),
     }
@@ -315,6 +323,8 @@ pub(super) struct Service {
     pub(super) requests: Requests,
     pub(super) memory: Arc<Budget>,
     origin: Origin,
+    /// The connection limit, if it keeps this client out.
+    reached_limit: Option<usize>,
     unread: Arc<Unread>,
 }
 
@@ -327,11 +337,12 @@ impl Service {
     ) -> impl Future<Output = Response<Waiting>> + use<> {
         let state = self.state.clone();
         let origin = self.origin.clone();
+        let reached_limit = self.reached_limit;
         let memory = self.memory.clone();
         let unread = self.unread.clone();
         let request = request.map(|body| Arriving { body, memory });
         async move {
-            let mut response = handle(state, origin, request).await;
+            let mut response = handle(state, origin, request, reached_limit).await;
             let rest = response.extensions_mut().remove().unwrap_or_default();
             response.map(|bytes| Waiting::new(bytes, rest, under_way, unread))
         }

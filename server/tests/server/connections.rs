@@ -268,6 +268,49 @@ async fn connection_limit_evicts_idle_anonymous_then_idle_clients_never_busy() {
 }
 
 #[tokio::test]
+async fn connections_that_arrive_together_at_the_limit_do_not_close_each_other() {
+    let cluster = Cluster::start(|limits| limits.connections = 64).await;
+    let served = async |stream| {
+        let mut caller = Caller::http1(stream).await;
+        assert_eq!(caller.get("/v1/view").await.status, 200);
+        caller
+    };
+    let mut idle = Vec::new();
+    for _ in 0..70 {
+        idle.push(served(cluster.connect(true, HTTP1).await).await);
+    }
+    let new = (0..4).map(|_| async { served(cluster.connect(true, HTTP1).await).await });
+    futures_util::future::join_all(new).await;
+}
+
+#[tokio::test]
+async fn probes_peers_and_operators_get_in_while_no_client_is_idle() {
+    let cluster = Cluster::start(|limits| limits.connections = 16).await;
+    let mut busy = Vec::new();
+    for _ in 0..15 {
+        let mut stream = cluster.connect(true, HTTP1).await;
+        begin_put(&mut stream).await;
+        busy.push(stream);
+    }
+    for (role, path, status) in [
+        (None, "/healthz", 200),
+        (Some("client"), "/v1/view", 503),
+        (Some("client"), "/metrics", 200),
+        (Some("peer"), "/v1/view", 200),
+        (Some("admin"), "/v1/view", 200),
+    ] {
+        let identity = role.map(|role| cluster.authority.issue(CLUSTER, role));
+        let client = cluster.authority.client(identity.as_ref(), HTTP1).into();
+        let mut caller = Caller::http1(cluster.server.tls(&client).await.unwrap()).await;
+        let answer = caller.get(path).await;
+        assert_eq!(answer.status, status, "{role:?}");
+        let names_limit = String::from_utf8_lossy(&answer.body).contains("`limits.connections`");
+        assert_eq!(names_limit, status == 503);
+    }
+    assert!(is_open(&mut busy[0]).await);
+}
+
+#[tokio::test]
 async fn stalled_handshakes_do_not_block_new_connections() {
     let cluster = Cluster::start(|limits| {
         limits.connections = 8;

@@ -5,9 +5,11 @@ fn slots(most: usize) -> Arc<Slots> {
     Slots::new(most, Arc::new(Metrics::new()))
 }
 
-/// Takes a connection slot that was last used at `used_ms` on the clock of `slots`.
+/// Takes the slot of an authenticated connection that was last used at `used_ms`.
 async fn slot_last_used(slots: &Arc<Slots>, used_ms: u64) -> Slot {
     let slot = slots.slot().await;
+    slot.authenticate(false).unwrap();
+    drop(slot.requests().begin());
     let mut listed = slots.lock();
     listed.remove(&slot.activity);
     slot.activity.used_ms.store(used_ms, Ordering::Relaxed);
@@ -44,9 +46,9 @@ async fn longest_idle_connection_is_evicted_first() {
         slot_last_used(&slots, 30).await,
     ];
     let [a, b, c] = &seats;
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     assert_eq!(notified(&[a, b, c]).await, [1]);
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     assert_eq!(
         notified(&[a, b, c]).await,
         [0],
@@ -55,15 +57,21 @@ async fn longest_idle_connection_is_evicted_first() {
 }
 
 #[tokio::test]
-async fn anonymous_connections_are_evicted_before_authenticated_ones() {
-    let slots = slots(3);
+async fn anonymous_connections_displace_others_only_up_to_their_share() {
+    let slots = slots(32);
     let known = slot_last_used(&slots, 10).await;
-    known.mark_authenticated();
-    let stranger = slot_last_used(&slots, 20).await;
-    assert!(slots.evict_idle());
-    assert_eq!(notified(&[&known, &stranger]).await, [1]);
-    assert!(slots.evict_idle());
-    assert_eq!(notified(&[&known, &stranger]).await, [0]);
+    let strangers = [slots.slot().await, slots.slot().await];
+    let [first, second] = &strangers;
+    let _busy = first.requests().begin();
+    let spare = |until_ms| (first.activity.spared_until_ms).store(until_ms, Ordering::Relaxed);
+    spare(u64::MAX);
+    slots.make_room();
+    assert!(notified(&[&known, first, second]).await.is_empty());
+    spare(0);
+    slots.make_room();
+    assert_eq!(notified(&[&known, first, second]).await, [1]);
+    slots.make_room();
+    assert_eq!(notified(&[&known, second]).await, [0]);
 }
 
 #[tokio::test]
@@ -74,11 +82,11 @@ async fn connection_with_a_request_in_flight_is_not_evicted() {
     let under_way = busy.requests().begin();
     let other = busy.requests().begin();
     drop(other);
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     assert_eq!(notified(&[&busy, &idle]).await, [1]);
-    assert!(!slots.evict_idle(), "a busy connection was evicted");
+    assert!(!slots.lock().evict_idle(), "a busy connection was evicted");
     drop(under_way);
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     assert_eq!(notified(&[&busy]).await, [0]);
 }
 
@@ -88,7 +96,7 @@ async fn eviction_sees_a_use_that_did_not_update_the_list() {
     let first = slot_last_used(&slots, 0).await;
     let second = slot_last_used(&slots, 0).await;
     first.activity.used_ms.store(1_000, Ordering::Relaxed);
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     assert_eq!(notified(&[&first, &second]).await, [1]);
 }
 
@@ -96,12 +104,12 @@ async fn eviction_sees_a_use_that_did_not_update_the_list() {
 async fn new_request_cancels_an_eviction_and_the_slot_is_listed_again() {
     let slots = slots(1);
     let slot = slot_last_used(&slots, 10).await;
-    assert!(slots.evict_idle());
+    assert!(slots.lock().evict_idle());
     let under_way = slot.requests().begin();
     assert!(!is_evicted(&slot).await);
     drop(under_way);
     assert!(
-        slots.evict_idle(),
+        slots.lock().evict_idle(),
         "the slot was not listed for eviction again"
     );
     assert!(is_evicted(&slot).await);
