@@ -22,7 +22,7 @@ pub(crate) fn confirmed(word: &str) -> Result<bool, Failure> {
         ))
     };
     let mut err = std::io::stderr().lock();
-    write!(err, "type `{word}` to continue: ")
+    write!(err, "type `{}` to continue: ", output::escaped(word, &[]))
         .and_then(|()| err.flush())
         .map_err(failed)?;
     let mut line = String::new();

@@ -189,7 +189,10 @@ fn log_if_asked() {
 /// Prints the help, the version or a usage error.
 fn refused(error: &clap::Error) -> ExitCode {
     let rendered = error.render().to_string();
-    let text = hide_passwords(rendered.clone());
+    let text = hide_passwords(output::hide_keys(&output::escaped(
+        &rendered,
+        output::LAYOUT,
+    )));
     let json = std::env::args_os().any(|arg| arg == "--json");
     if error.use_stderr() && (json || text != rendered) {
         let text = text.trim_start_matches("error: ").trim_end();

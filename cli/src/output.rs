@@ -49,6 +49,7 @@ fn is_reader_gone() -> bool {
 
 /// One line of text.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
+    let text = escaped(text, LAYOUT);
     let mut out = std::io::stdout().lock();
     // Flushed at once, because a parent process may be waiting for the line.
     let written = writeln!(out, "{text}")
@@ -86,12 +87,40 @@ pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
 
 /// Prints a note on standard error, and ignores write errors.
 pub(crate) fn note(text: &str) {
+    let text = hide_keys(&escaped(text, LAYOUT));
     writeln!(std::io::stderr().lock(), "{text}").ok();
+}
+
+/// Escapes all control characters but the `kept` ones, so that no name can steer a terminal. Valid
+/// JSON keeps its meaning, and text from [`readable`] is unchanged.
+pub(crate) fn escaped(text: &str, kept: &[char]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            _ if !character.is_control() || kept.contains(&character) => escaped.push(character),
+            ..' ' => escaped.extend(character.escape_default()),
+            // JSON allows these within a string.
+            _ => escaped += &format!("\\u{:04x}", u32::from(character)),
+        }
+    }
+    escaped
+}
+
+/// Removes any private `age` key, which a user may have pasted in place of any argument.
+pub(crate) fn hide_keys(text: &str) -> String {
+    let mut parts = text.split(SECRET_PREFIX);
+    let mut hidden = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '-');
+        let mark = if rest.len() < part.len() { "***" } else { "" };
+        hidden.extend([SECRET_PREFIX, mark, rest]);
+    }
+    hidden
 }
 
 /// Warns of a likely mistake. Not for `--json`, where scripts parse standard error.
 pub(crate) fn warning(text: &str) {
-    note(&format!("warning: {text}"));
+    note(&format!("warning: {}", escaped(text, &[])));
 }
 
 /// Reports a failure on standard error.
@@ -103,6 +132,8 @@ pub(crate) fn failure(failure: &Failure, json: bool) {
 
 /// Prints rows in aligned columns. The first row is the heading.
 pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
+    let escape = |row: &Vec<String>| row.iter().map(|cell| escaped(cell, &[])).collect();
+    let rows: Vec<Vec<_>> = rows.iter().map(escape).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
         .map(|at| {
@@ -110,7 +141,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
         })
         .collect();
-    for row in rows {
+    for row in &rows {
         let cells = row.iter().zip(&widths);
         let padded: Vec<String> = cells
             .map(|(cell, width)| format!("{cell:width$}"))
@@ -122,4 +153,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
 
 static OUTLIVES_READER: AtomicBool = AtomicBool::new(false);
 
+pub(crate) const SECRET_PREFIX: &str = "AGE-SECRET-KEY-";
+/// The control characters that the commands' own text has.
+pub(crate) const LAYOUT: &[char] = &['\n', '\t'];
 const READER_CHECKS: Duration = Duration::from_millis(200);

@@ -10,6 +10,7 @@ mod gateway;
 mod generate;
 mod init;
 mod members;
+mod misreadings;
 mod operators;
 mod plan;
 mod primitives;

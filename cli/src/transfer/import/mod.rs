@@ -28,7 +28,7 @@ use crate::{clock, output, units};
 use annulet::{Mode, Ttl};
 use clap::Args;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
 use std::io::Read;
 use std::path::PathBuf;
@@ -550,9 +550,17 @@ impl Import {
             silent: &self.silent,
         };
         let say = |text: &str| self.progress.say(text);
-        let outcomes = store::store(&rows, to, self.is_resumed, self.reach.pauses(), say).await;
+        let mut outcomes = store::store(&rows, to, self.is_resumed, self.reach.pauses(), say).await;
         self.reach.record(&rows, &outcomes);
-        self.check_keys(&rows, &outcomes);
+        for (row, _) in rows
+            .iter()
+            .zip(&outcomes)
+            .filter(|(_, one)| **one == Outcome::Stored)
+        {
+            self.summary.add_lifetime(to.lifetime_of(row));
+        }
+        let ended = self.check_keys(&rows, &outcomes);
+        store::delete(&self.session, &rows, ended, &mut outcomes).await;
         let mut results = Vec::with_capacity(rows.len() + broken.len());
         let mut broken = broken.into_iter().peekable();
         for (at, (row, outcome)) in rows.into_iter().zip(outcomes).enumerate() {
@@ -568,8 +576,9 @@ impl Import {
         Ok(results)
     }
 
-    /// Warns about stored keys that are repeated or have spaces around them.
-    fn check_keys(&mut self, rows: &[Row], outcomes: &[Outcome]) {
+    /// Warns about stored keys that are repeated or have spaces around them. Returns the expired
+    /// rows that replace a row of this run, whose keys must therefore be deleted.
+    fn check_keys(&mut self, rows: &[Row], outcomes: &[Outcome]) -> Vec<usize> {
         let view = self.session.client.view();
         let bucket = view.bucket_named(&self.session.bucket_name);
         let has_siblings = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
@@ -578,11 +587,21 @@ impl Import {
             (false, _) => Warning::ReplacedValue,
             (true, true) => Warning::AddedSibling,
             // An export repeats the key for each sibling.
-            (true, false) => return,
+            (true, false) => return Vec::new(),
         };
         let warnings = &mut self.summary.warnings;
-        let rows = rows.iter().zip(outcomes);
-        for (row, _) in rows.filter(|(_, outcome)| **outcome == Outcome::Stored) {
+        // In an export, an expired row may be only one of a key's siblings.
+        let expiry_wins = !has_siblings && self.args.has_expiry_fields();
+        let mut ended = HashMap::new();
+        for (at, (row, outcome)) in rows.iter().zip(outcomes).enumerate() {
+            if *outcome == Outcome::Expired && expiry_wins && self.seen.contains(&row.key) {
+                warnings.add(repeated.clone(), row.position.clone());
+                ended.insert(&row.key, at);
+            }
+            if *outcome != Outcome::Stored {
+                continue;
+            }
+            ended.remove(&row.key);
             if self.seen.repeats(&row.key) {
                 warnings.add(repeated.clone(), row.position.clone());
             }
@@ -591,6 +610,7 @@ impl Import {
                 warnings.add(Warning::PaddedKey, row.position.clone());
             }
         }
+        ended.into_values().collect()
     }
 
     fn remember(&mut self) -> Result<(), Failure> {

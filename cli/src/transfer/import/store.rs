@@ -9,6 +9,7 @@ use crate::transfer::{counted, is_over_quota};
 use annulet::{Entry, Error, ErrorKind, Level, ReadOptions, Ttl};
 use annulet_protocol::bucket::Mode;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -55,6 +56,16 @@ pub(super) struct Destination<'a> {
     pub(super) ttl: Option<Ttl>,
     pub(super) keeps_expiry: bool,
     pub(super) silent: &'a Silent,
+}
+
+impl Destination<'_> {
+    /// The row's own lifetime, unless `ttl` overrides it.
+    pub(super) fn lifetime_of(&self, row: &Row) -> Lifetime {
+        if self.ttl.is_some() && !self.keeps_expiry {
+            return Lifetime::Unspecified;
+        }
+        row.lifetime
+    }
 }
 
 /// Stores rows and returns their outcomes, with one retry for each of `pauses`. `say` reports the
@@ -158,12 +169,11 @@ async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<E
 }
 
 async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
-    let ttl = match (to.ttl.filter(|_| !to.keeps_expiry), row.lifetime) {
-        (Some(ttl), _) => ttl,
-        (None, Lifetime::Unspecified) => to.ttl.unwrap_or(Ttl::Bucket),
-        (None, Lifetime::After(ttl)) => Ttl::After(ttl),
-        (None, Lifetime::Never) => Ttl::Never,
-        (None, Lifetime::Until(at_ms)) => {
+    let ttl = match to.lifetime_of(row) {
+        Lifetime::Unspecified => to.ttl.unwrap_or(Ttl::Bucket),
+        Lifetime::After(ttl) => Ttl::After(ttl),
+        Lifetime::Never => Ttl::Never,
+        Lifetime::Until(at_ms) => {
             if Duration::from_millis(at_ms) <= clock::since_epoch() {
                 return Outcome::Expired;
             }
@@ -183,6 +193,24 @@ async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
     match to.session.bucket.put_with(key, value, &options).await {
         Ok(_) => Outcome::Stored,
         Err(error) => Outcome::Failed(error),
+    }
+}
+
+/// Deletes the keys of expired rows, and records each failure as that row's outcome.
+pub(super) async fn delete(
+    session: &Session,
+    rows: &[Row],
+    which: Vec<usize>,
+    outcomes: &mut [Outcome],
+) {
+    let options = session.writing(None);
+    let deletes = which
+        .iter()
+        .map(|at| session.bucket.delete_with(&rows[*at].key, &options));
+    for (at, deleted) in which.iter().zip(join_all(deletes).await) {
+        if let Err(error) = deleted {
+            outcomes[*at] = Outcome::Failed(error);
+        }
     }
 }
 

@@ -1,20 +1,20 @@
 //! The counts, the checkpoint and the final report of an import.
 
 use super::rows::redis::Losses;
-use super::rows::{Broken, Position};
+use super::rows::{Broken, Lifetime, Position};
 use super::store::Outcome;
 use super::warnings::Warnings;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 use crate::transfer::{PROBLEMS_SHOWN, counted};
-use crate::{clock, output};
+use crate::{clock, output, units};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -72,6 +72,9 @@ pub(super) struct Summary {
     /// The skipped keys by category, if the source is Redis.
     pub(super) skipped: Option<BTreeMap<&'static str, u64>>,
     pub(super) losses: Losses,
+    /// The shortest and the longest lifetime that a row of this run has set, which expose a wrong
+    /// unit.
+    lifetimes: Option<[Duration; 2]>,
     problems: Vec<Value>,
     started: Instant,
     seconds: f64,
@@ -136,6 +139,7 @@ impl Summary {
             quota_error: None,
             skipped: None,
             losses: Losses::default(),
+            lifetimes: None,
             problems: Vec::new(),
             started: clock::now(),
             seconds: 0.0,
@@ -191,6 +195,19 @@ impl Summary {
             });
             self.problems.push(position.problem_json(&why));
         }
+    }
+
+    pub(super) fn add_lifetime(&mut self, lifetime: Lifetime) {
+        let left = match lifetime {
+            Lifetime::After(ttl) => ttl,
+            Lifetime::Until(at_ms) => {
+                let left = Duration::from_millis(at_ms).saturating_sub(clock::since_epoch());
+                Duration::from_secs(left.as_secs())
+            }
+            Lifetime::Unspecified | Lifetime::Never => return,
+        };
+        let [shortest, longest] = self.lifetimes.unwrap_or([left; 2]);
+        self.lifetimes = Some([shortest.min(left), longest.max(left)]);
     }
 
     /// The number of rows that this run has processed.
@@ -273,6 +290,8 @@ impl Summary {
             "rows_before": self.before.rows,
             "stored": stored,
             "expired": expired,
+            "shortest_ttl_ms": self.lifetimes.map(|[ttl, _]| ttl.as_millis()),
+            "longest_ttl_ms": self.lifetimes.map(|[_, ttl]| ttl.as_millis()),
             "broken": broken,
             "failed": failed,
             "stopped": self.stopped,
@@ -322,6 +341,11 @@ impl Summary {
         );
         if expired > 0 {
             text += &format!(", {expired} expired");
+        }
+        if let Some([shortest, longest]) =
+            self.lifetimes.map(|both| both.map(units::format_duration))
+        {
+            text += &format!("; lifetimes from {shortest} to {longest}");
         }
         if self.before.rows > 0 {
             text += &format!("; {} of the rows in earlier runs", self.before.rows);

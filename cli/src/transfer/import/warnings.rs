@@ -25,8 +25,8 @@ pub(super) enum Warning {
     KeysOnly,
     /// The least number of keys that the pages of an etcd dump lack.
     MissingPages(u64),
-    ZeroExpiry,
-    AssumedUtc,
+    /// What the rows had, and how it was read.
+    GuessedExpiry(&'static str),
     /// No row has the field of this name, which a flag names.
     MissingField(String),
     UnusedExpiry {
@@ -146,8 +146,7 @@ impl Warning {
                  and import again without --limit",
                 counted(*keys, "key")
             ),
-            Self::ZeroExpiry => format!("{rows} had an expiry of 0, which was read as never"),
-            Self::AssumedUtc => format!("{rows} had an expiry without a time zone, read as UTC"),
+            Self::GuessedExpiry(what) => format!("{rows} had {what}"),
             Self::MissingField(name) => format!(
                 "no row has the field {name}, so it set no expiry; if the name is wrong, delete \
                  the imported keys and import again"
@@ -184,6 +183,10 @@ impl Suspicion {
 }
 
 impl SeenKeys {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.0.contains(&self.0.hasher().hash_one(key))
+    }
+
     /// Records a key, and returns whether it was seen before.
     pub(super) fn repeats(&mut self, key: &[u8]) -> bool {
         let hash = self.0.hasher().hash_one(key);

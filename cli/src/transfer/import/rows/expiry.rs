@@ -16,8 +16,8 @@ pub(in crate::transfer::import) struct ExpiryFields {
     /// 2030-01-31T12:00:00Z. Expired rows are skipped and counted
     #[arg(long, value_name = "FIELD")]
     pub(in crate::transfer::import) expires_at: Option<String>,
-    /// Column or field that holds the row's TTL in seconds, counted from the import. A negative TTL
-    /// means no expiry
+    /// Column or field that holds the row's TTL, counted from the import. It is in seconds, unless
+    /// the name has a unit, as in ttl_days. A negative TTL means no expiry
     #[arg(long, value_name = "FIELD")]
     pub(in crate::transfer::import) ttl_field: Option<String>,
 }
@@ -115,15 +115,19 @@ impl Kind {
         let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
         match (self, number) {
             (_, None) if text.starts_with('{') => self.read_extended_json(name, text),
-            (_, Some(0.0)) => Ok((Lifetime::Never, Some(Warning::ZeroExpiry))),
-            (_, Some(..0.0)) => Ok((Lifetime::Never, None)),
+            (_, Some(0.0)) => Ok((Lifetime::Never, Some(ZERO))),
+            (_, Some(-1.0)) => Ok((Lifetime::Never, None)),
+            (_, Some(..0.0)) => Ok((Lifetime::Never, Some(NEGATIVE))),
             (Self::Time, Some(number)) => unix_time(text, number),
             (Self::Time, None) => date(text),
-            (Self::Ttl, Some(number)) if is_in_milliseconds(name) => ttl(number),
-            (Self::Ttl, Some(number)) => ttl(number * 1e3),
+            (Self::Ttl, Some(number)) => {
+                let (unit_ms, doubt) = unit_of(name);
+                let grouped = resembles_thousands(text).then_some(READ_AS_FRACTION);
+                ttl(number * unit_ms, grouped.or(doubt))
+            }
             (Self::Ttl, None) => {
                 let duration = humantime::parse_duration(text).map_err(|_| self.expected())?;
-                ttl(duration.as_secs_f64() * 1e3)
+                ttl(duration.as_secs_f64() * 1e3, None)
             }
         }
     }
@@ -171,7 +175,10 @@ fn unix_time(text: &str, number: f64) -> Reading {
     }
     let mut times_ms = [number * 1e3, number, number / 1e3, number / 1e6].into_iter();
     let at_ms = times_ms.find(|at_ms| *at_ms <= YEAR_10000_MS);
-    until(at_ms.ok_or("which is too large for a Unix time")?, None)
+    let mantissa = text.split_once(['e', 'E']).map(|(mantissa, _)| mantissa);
+    let is_rounded = mantissa.is_some_and(|digits| digits.len() <= "1.234567".len());
+    let at_ms = at_ms.ok_or("which is too large for a Unix time")?;
+    until(at_ms, is_rounded.then_some(ROUNDED))
 }
 
 fn date(text: &str) -> Reading {
@@ -189,7 +196,7 @@ fn date(text: &str) -> Reading {
         .find_map(|format| NaiveDateTime::parse_from_str(&spaced, format).ok())
         .or_else(|| Some(text.parse::<NaiveDate>().ok()?.and_time(NaiveTime::MIN)));
     let at_ms = local.ok_or(Kind::Time.expected())?.and_utc();
-    until(at_ms.timestamp_millis() as f64, Some(Warning::AssumedUtc))
+    until(at_ms.timestamp_millis() as f64, Some(READ_AS_UTC))
 }
 
 /// A date before 1970 is a placeholder such as the year 1, or has a two-digit year.
@@ -200,18 +207,18 @@ fn until(at_ms: f64, warning: Option<Warning>) -> Reading {
     Ok((Lifetime::Until(at_ms.round() as u64), warning))
 }
 
-fn ttl(ttl_ms: f64) -> Reading {
+fn ttl(ttl_ms: f64, warning: Option<Warning>) -> Reading {
     if ttl_ms >= TTL_SECONDS_MAX * 1e3 {
         return Err("which is too large for a TTL; for a Unix time, use --expires-at");
     }
     let ttl = Duration::from_millis((ttl_ms.round() as u64).max(1));
-    Ok((Lifetime::After(ttl), None))
+    Ok((Lifetime::After(ttl), warning))
 }
 
 /// The flag that would apply an unused field, or `None` if ignoring the field loses no expiry.
 fn flag_for(name: &str, text: &str) -> Option<&'static str> {
     match Kind::Ttl.read(name, text) {
-        Ok((Lifetime::Never, _)) => None,
+        Ok((Lifetime::Never, warning)) if warning != Some(NEGATIVE) => None,
         Ok(_) => Some("--ttl-field"),
         Err(_) => (!is_any_of(text.trim(), &["true", "false"])).then_some("--expires-at"),
     }
@@ -227,8 +234,21 @@ fn suggests_expiry(name: &str) -> bool {
         || words(name).any(|word| is_any_of(word, &["ttl", "pttl"]))
 }
 
-fn is_in_milliseconds(name: &str) -> bool {
-    words(name).any(|word| is_any_of(word, &["ms", "millis", "milliseconds", "pttl"]))
+/// The milliseconds in the unit that a field's name gives, which is seconds by default.
+fn unit_of(name: &str) -> (f64, Option<Warning>) {
+    let has = |units: &[&str]| words(name).any(|word| is_any_of(word, units));
+    match UNITS.iter().find(|(units, _)| has(units)) {
+        Some((_, unit_ms)) => (*unit_ms, None),
+        None => (1e3, has(&UNCLEAR_UNITS).then_some(READ_AS_SECONDS)),
+    }
+}
+
+/// Whether a number such as `86.400` may have a thousands separator.
+fn resembles_thousands(number: &str) -> bool {
+    let parts = number.split_once('.');
+    parts.is_some_and(|(whole, rest)| {
+        (1..=3).contains(&whole.len()) && !whole.starts_with('0') && rest.len() == 3
+    })
 }
 
 /// The words of a name in snake case, camel case or the like.
@@ -249,6 +269,49 @@ fn is_any_of(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
+const ZERO: Warning = Warning::GuessedExpiry("an expiry of 0, which was read as never");
+const NEGATIVE: Warning = Warning::GuessedExpiry(
+    "a negative expiry other than -1, which was read as never; if they have expired, delete their \
+     keys",
+);
+const ROUNDED: Warning = Warning::GuessedExpiry(
+    "an expiry like 1.89609E+12, which a spreadsheet has probably rounded; export the column with \
+     all of its digits",
+);
+const READ_AS_UTC: Warning = Warning::GuessedExpiry("an expiry without a time zone, read as UTC");
+const READ_AS_SECONDS: Warning = Warning::GuessedExpiry(
+    "a TTL that was read as seconds, although its name suggests another unit; if that is wrong, \
+     rename the field as in ttl_minutes or ttl_days",
+);
+const READ_AS_FRACTION: Warning = Warning::GuessedExpiry(
+    "a TTL like 86.400, which was read as a fraction; if the dot is a thousands separator, remove \
+     it and import again",
+);
+const UNITS: [(&[&str], f64); 6] = [
+    (&["ms", "msec", "millis", "milliseconds", "pttl"], 1.0),
+    (&["s", "sec", "secs", "second", "seconds"], 1e3),
+    (&["mins", "minute", "minutes"], 6e4),
+    (&["hr", "hrs", "hour", "hours"], 3.6e6),
+    (&["day", "days"], 8.64e7),
+    (&["week", "weeks"], 6.048e8),
+];
+/// These may be units. `min` is also a minimum, and months and years have no fixed length.
+const UNCLEAR_UNITS: [&str; 14] = [
+    "m",
+    "min",
+    "h",
+    "d",
+    "month",
+    "months",
+    "year",
+    "years",
+    "us",
+    "micros",
+    "microseconds",
+    "ns",
+    "nanos",
+    "nanoseconds",
+];
 const EXPIRY_PARTS: [&str; 7] = [
     "expir",
     "time_to_live",

@@ -196,13 +196,20 @@ impl JsonRows {
     }
 
     fn lifetime(&mut self, found: &Found<'_>, position: &Position) -> Result<Lifetime, String> {
-        let names = || found.fields.iter().map(|(name, _)| name.as_str());
+        let nested = (self.shape.expiry.names())
+            .filter_map(|path| Some((path.clone(), nested(&found.fields, path)?)));
+        let nested: Vec<_> = nested.collect();
+        let fields = || found.fields.iter().chain(&nested);
+        let names = || fields().map(|(name, _)| name.as_str());
         self.unseen
             .retain(|name| find_name(names(), name) == Ok(None));
         let selection = self.shape.expiry.select(names(), found.used);
         let selection = selection.map_err(|why| format!("two fields are {why}"))?;
         let field = |at: usize| {
-            let (name, json) = &found.fields[at];
+            let (name, json) = found
+                .fields
+                .get(at)
+                .unwrap_or_else(|| &nested[at - found.fields.len()]);
             let text = serde_json::from_str(json.get()).map_or(json.get().into(), Cow::Owned);
             (name.as_str(), text)
         };
@@ -259,6 +266,22 @@ impl Found<'_> {
         let mark = self.fields.iter().position(is_mark);
         value.is_some() && mark.is_some() && mark != value
     }
+}
+
+/// The field at a path such as `cookie.expires`, unless a field has that very name.
+fn nested<'a>(fields: &[(String, &'a RawValue)], path: &str) -> Option<&'a RawValue> {
+    let find = |fields: &[(String, &'a RawValue)], name| {
+        let names = fields.iter().map(|(name, _)| name.as_str());
+        Some(fields[find_name(names, name).ok()??].1)
+    };
+    let (first, rest) = path
+        .split_once('.')
+        .filter(|_| find(fields, path).is_none())?;
+    rest.split('.')
+        .try_fold(find(fields, first)?, |json, name| {
+            let Members(inner) = serde_json::from_str(json.get()).ok()?;
+            find(&inner, name)
+        })
 }
 
 /// Reads an object with one field. `value` names a field of the object inside it.

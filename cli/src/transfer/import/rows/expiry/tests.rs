@@ -106,9 +106,48 @@ fn a_ttl_is_in_seconds_unless_it_or_its_name_has_a_unit() {
         ("ttl_ms", "1500", "for 1.5s"),
         ("ttlMillis", "1500", "for 1.5s"),
         ("PTTL", "1500", "for 1.5s"),
+        ("ttl_days", "30", "for 2592000s"),
+        ("TTL (hours)", "2", "for 7200s"),
+        ("min_ttl_seconds", "90", "for 90s"),
     ] {
         check(name, ttl, &flags(None, Some(name)), expected, "");
     }
+}
+
+#[test]
+fn every_guess_gets_a_warning() {
+    for (name, ttl, expected, warning) in [
+        ("ttl", "-3600", "never", "negative expiry"),
+        ("ttl", "86.400", "for 86.4s", "thousands separator"),
+        ("ttl_min", "30", "for 30s", "read as seconds"),
+    ] {
+        check(name, ttl, &flags(None, Some(name)), expected, warning);
+    }
+    let time = flags(Some("end"), None);
+    check(
+        "end",
+        "1.89609E+12",
+        &time,
+        "until 1896090000000",
+        "rounded",
+    );
+}
+
+#[test]
+fn a_name_with_dots_reaches_a_nested_field() {
+    let file = r#"{"id":1,"v":"","cookie":{"expires":1896091200}}
+        {"id":2,"v":"","cookie":{"expires":1},"cookie.expires":1896091201}
+        {"id":3,"v":"","cookie":5}"#;
+    let (rows, warnings) = json(file, flags(Some("cookie.expires"), None));
+    let expected = [
+        "1 p:1= until 1896091200000",
+        "2 p:2= until 1896091201000",
+        "3 p:3=",
+    ];
+    assert_eq!(
+        (rows, warnings),
+        (expected.map(String::from).into(), "".into())
+    );
 }
 
 #[test]
