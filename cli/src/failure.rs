@@ -122,6 +122,11 @@ impl Failure {
         self.exit
     }
 
+    /// Whether the cluster may answer the same request later.
+    pub(crate) fn is_retryable(&self) -> bool {
+        self.retryable
+    }
+
     /// The text to print on standard error, or `None` if the failure is silent.
     pub(crate) fn report(&self, json: bool) -> Option<String> {
         if self.message.is_empty() {

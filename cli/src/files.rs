@@ -155,16 +155,35 @@ pub(crate) fn ensure_directory(path: &Path) -> Result<(), Failure> {
 
 /// Reads a text file of at most [`TEXT_BYTES_MAX`].
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
+    decode(read(path)?).ok_or_else(|| {
+        Failure::usage(format!("{} is not a text file", path.display())).advise("save it as UTF-8")
+    })
+}
+
+/// Reads a file of at most [`TEXT_BYTES_MAX`].
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
     std::fs::File::open(path)
-        .and_then(|file| file.take(TEXT_BYTES_MAX + 1).read_to_string(&mut text))
+        .and_then(|file| file.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| Failure::unreadable(path, &error))?;
-    if text.len() as u64 > TEXT_BYTES_MAX {
+    if bytes.len() as u64 > TEXT_BYTES_MAX {
         let path = path.display();
         let limit = TEXT_BYTES_MAX >> 20;
         return Err(Failure::usage(format!("{path} is larger than {limit} MiB")));
     }
-    Ok(text)
+    Ok(bytes)
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell's `>` writes.
+pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
+    let unit_of = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes).ok(),
+    };
+    let (pairs, rest) = bytes[2..].as_chunks();
+    let text = char::decode_utf16(pairs.iter().copied().map(unit_of)).collect::<Result<_, _>>();
+    text.ok().filter(|_| rest.is_empty())
 }
 
 /// The error for a file that would be overwritten.

@@ -90,3 +90,50 @@ tests:
             exp_annotations: *missing
           - exp_labels: { severity: warning, namespace: shop, cronjob: annulet-backup }
             exp_annotations: *missing
+
+  - name: the job's clock is 90 days ahead, and a backup is damaged
+    interval: 5m
+    input_series:
+      - series: annulet_backup_last_start_timestamp_seconds{location="s3://b",cluster="a"}
+        values: 7776000x24
+      - series: annulet_backups_damaged{location="s3://b"}
+        values: 0x12 2x12
+    alert_rule_test:
+      - { alertname: AnnuletBackupDamaged, eval_time: 1h, exp_alerts: [] }
+      - alertname: AnnuletBackupDamaged
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: { severity: warning, location: "s3://b" }
+            exp_annotations:
+              summary: s3://b has backups that are corrupt or unreadable.
+              runbook: docs/operations/nightly-backups.md#alerts
+      - alertname: AnnuletBackupOld
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: { severity: critical, location: "s3://b", cluster: a }
+            exp_annotations:
+              summary: s3://b has no complete backup from the last 36 hours.
+              runbook: docs/operations/nightly-backups.md#alerts
+
+  - name: pruning fails under systemd and in one of two CronJobs
+    interval: 5m
+    input_series:
+      - series: annulet_backup_prune_failed{instance="a:9100"}
+        values: 0x432 1x30
+      - series: kube_cronjob_created{namespace="shop",cronjob="annulet-prune"}
+        values: 0x460
+      - series: kube_cronjob_status_last_successful_time{namespace="shop",cronjob="annulet-prune"}
+        values: _x300 90000x160
+      - series: kube_cronjob_created{namespace="test",cronjob="annulet-prune"}
+        values: 0x460
+    alert_rule_test:
+      - { alertname: AnnuletBackupPruneFailing, eval_time: 36h, exp_alerts: [] }
+      - alertname: AnnuletBackupPruneFailing
+        eval_time: 38h
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a:9100" }
+            exp_annotations: &unpruned
+              summary: Old backups are not being deleted, so their storage will fill up.
+              runbook: docs/operations/nightly-backups.md#alerts
+          - exp_labels: { severity: warning, namespace: test, cronjob: annulet-prune }
+            exp_annotations: *unpruned

@@ -138,7 +138,8 @@ def test_a_killed_backup_and_a_killed_restore_resume(source, s3, expected, new_c
             client.bucket("carts").put(key, original.bucket("carts").get(key).value)
     with stalling_proxy(s3, 8 * MIB) as (url, _):
         restored = run(target, "restore", location, endpoint=url)
-    assert (restored["resumed"], restored["keys"]) == (True, saved["keys"])
+    assert restored["resumed"]
+    assert restored["keys"] + restored["skipped_as_restored"] == saved["keys"]
     assert contents(target) == expected
 
 
@@ -158,7 +159,8 @@ def test_a_resumed_restore_reinstates_the_quota_that_it_suspended(s3, saved, new
     kill_midway(target, s3, saved["stored_bytes"] + 14 * MIB, *restore)
     assert target.cli("bucket", "show", "default")["max_bytes"] is None
     restored = run(target, *restore, endpoint=s3.endpoint)
-    assert (restored["resumed"], restored["keys"]) == (True, saved["keys"])
+    assert restored["resumed"]
+    assert restored["keys"] + restored["skipped_as_restored"] == saved["keys"]
     assert target.cli("bucket", "show", "default")["max_bytes"] == MIB
 
 

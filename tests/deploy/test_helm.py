@@ -70,6 +70,7 @@ EVERY_BACKUP_VALUE = {
     "recipients": ["age1a", "age1b"],
     "fullEvery": "7d",
     "keep": "30d",
+    "keepLast": 3,
     "pruneSchedule": "@weekly",
     "extraArgs": ["--rate", "50MB"],
     "deadlineSeconds": 2_000_000,
@@ -153,7 +154,7 @@ def test_backups_are_optional_and_their_pods_never_count_as_nodes(render):
     assert both.keys() - nodes.keys() == {"CronJob-backup"}
     assert nodes.items() < both.items()
     pod = both["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]
-    assert pod["spec"]["containers"][0]["args"] == ["backup", "s3://b/shop/$(JOB_NAME)"]
+    assert pod["spec"]["containers"][0]["args"] == ["backup", "s3://b/shop/$(JOB_NAME)", "--verify"]
     assert not nodes["Service"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
 
 
@@ -161,7 +162,7 @@ def test_every_backup_value_renders(render):
     manifests = render({"backup": EVERY_BACKUP_VALUE, "imagePullSecrets": [{"name": "registry"}]})
     for task, secrets, flags in [
         ("backup", ["a", "c"], "--recipient=age1a --recipient=age1b --rate 50MB"),
-        ("prune", ["c"], "prune s3://b --keep=30d --unfinished"),
+        ("prune", ["c"], "s3://b --keep=30d --keep-last=3 --unfinished"),
     ]:
         pod = manifests[f"CronJob-{task}"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
         (container,) = pod["containers"]
@@ -169,6 +170,13 @@ def test_every_backup_value_renders(render):
         assert container["envFrom"] == [{"secretRef": {"name": "b", "optional": True}}]
         assert [volume["secret"]["secretName"] for volume in pod["volumes"]] == secrets
         assert ("--resume" in container["args"]) == (task == "backup")
+
+
+def test_the_floor_is_set_by_default_and_an_older_image_gets_no_flag_that_it_lacks(render):
+    backup = EVERY_BACKUP_VALUE | {"keepLast": None}
+    for tag, is_known in [("0.10.0", True), ("0.6.0", False)]:
+        text = str(render({"backup": backup, "image": {"tag": tag}}))
+        assert ("--keep-last=7" in text, "--verify" in text) == (is_known, is_known)
 
 
 def test_the_backup_pods_of_a_long_release_name_have_valid_host_names(tool, yaml):
@@ -213,6 +221,7 @@ def test_a_larger_volume_changes_only_the_claim_template(render):
         "backup.recipients={AGE-SECRET-KEY-1X}",
         # The CLI would take a bare number for seconds.
         "backup.keep=30",
+        "backup.recipient=age1a",
     ],
 )
 def test_an_unsafe_value_is_refused(tool, value):

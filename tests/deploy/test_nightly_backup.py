@@ -174,13 +174,16 @@ def test_the_systemd_job_backs_up_reports_and_prunes(machine, tool):
     settings = machine.root / "etc/default/annulet-backup"
     assert settings.stat().st_mode & 0o077 == 0
 
-    def last_start():
+    def gauge(suffix):
         (file,) = machine.root.glob("var/lib/prometheus/node-exporter/*.prom")
         subprocess.run([tool("promtool"), "check", "metrics"], input=file.read_bytes(), check=True)
-        (metric,) = set(re.findall(r"annulet_\w+", RULES.read_text()))
-        labels = rf'location="{BACKUPS}/?",cluster="\w*"'
-        (value,) = re.findall(rf"(?m)^{metric}\{{{labels}\}} (\S+)$", file.read_text())
+        (metric,) = set(re.findall(rf"annulet_\w+{suffix}", RULES.read_text()))
+        labels = rf'\{{location="{BACKUPS}"(?:,cluster="\w*")?\}}'
+        (value,) = re.findall(rf"(?m)^{metric}(?:{labels})? (\S+)$", file.read_text())
         return float(value)
+
+    def last_start():
+        return gauge("timestamp_seconds")
 
     # A job that has never worked reports that too.
     working = settings.read_text()
@@ -202,9 +205,32 @@ def test_the_systemd_job_backs_up_reports_and_prunes(machine, tool):
     substitute(settings, r"BACKUP_KEEP=.*\n", "")
     assert machine.run_unit("2030-01-08") == 0
     assert len(machine.backups()) == 3
-    settings.write_text(working.replace("=30d", "=1ms"))
-    assert machine.run_unit("2030-01-09") == 0
-    assert machine.backups().keys() == {"2030-01-06", "2030-01-09"}
+    settings.write_text(working.replace("=30d", "=30"))
+    assert machine.run_unit("2030-01-09") == 2
+    assert gauge("prune_failed") == 1
+    hasty = working.replace("=30d", "=1ms").replace(BACKUPS, f"{BACKUPS}/")
+    settings.write_text(hasty)
+    assert machine.run_unit("2030-01-10") == 0
+    assert (len(machine.backups()), gauge("prune_failed"), gauge("damaged")) == (5, 0, 0)
+    settings.write_text(f"{hasty}BACKUP_KEEP_LAST=1\n")
+    assert machine.run_unit("2030-01-11") == 0
+    assert machine.backups().keys() == {"2030-01-06", "2030-01-11"}
+
+
+@linux_only
+def test_the_systemd_job_reports_a_damaged_base_and_replaces_it(machine):
+    machine.follow(*blocks("Create the keys"), *blocks("systemd"))
+    root = machine.root / "backups"
+    substitute(machine.root / "etc/default/annulet-backup", BACKUPS, str(root))
+    metrics = machine.root / "var/lib/annulet-backup/annulet-backup.prom"
+    assert machine.run_unit("2030-01-06") == 0
+    chunk = next(root.glob("2030-01-06/data/*"))
+    chunk.write_bytes(chunk.read_bytes()[::-1])
+    assert machine.run_unit("2030-01-07") == 3
+    assert re.findall(r"(?m)\} (\d+)$", metrics.read_text()) == ["2", "0"]
+    assert machine.run_unit("2030-01-07") == 0
+    saved = run(machine.nodes, "backup", "verify", str(root / "2030-01-07"))
+    assert saved["base"] is None
 
 
 def test_the_cronjobs_back_up_in_shards_and_prune(machine, render):
@@ -215,9 +241,10 @@ def test_the_cronjobs_back_up_in_shards_and_prune(machine, render):
     manifests = render({}, *flags)
     name = manifests["CronJob-backup"]["metadata"]["name"]
     assert f"--from=cronjob/{name}\n" in (machine.root / "kubectl.log").read_text()
-    (pattern,) = set(re.findall(r'cronjob=~"(.*?)"', RULES.read_text()))
-    assert re.fullmatch(pattern, name)
-    assert not re.fullmatch(pattern, manifests["CronJob-prune"]["metadata"]["name"])
+    patterns = set(re.findall(r'cronjob=~"(.*?)"', RULES.read_text()))
+    for task in ("backup", "prune"):
+        name = manifests[f"CronJob-{task}"]["metadata"]["name"]
+        assert [one for one in patterns if re.fullmatch(one, name)] == [f".*annulet.*-{task}"]
 
     machine.run_job(manifests, "CronJob-backup", "first-backup")
     change(machine.nodes)
@@ -230,7 +257,10 @@ def test_the_cronjobs_back_up_in_shards_and_prune(machine, render):
         "second": ("first-backup", 4),
         "third": ("first-backup", 4),
     }
-    machine.run_job(render({}, *flags, "--set", "backup.keep=1ms"), "CronJob-prune", "prune")
+    flags += ["--set", "backup.keep=1ms"]
+    machine.run_job(render({}, *flags), "CronJob-prune", "prune")
+    assert len(machine.backups()) == 3
+    machine.run_job(render({}, *flags, "--set", "backup.keepLast=0"), "CronJob-prune", "prune")
     assert machine.backups().keys() == {"first-backup", "third"}
     machine.drill("third")
 

@@ -7,12 +7,16 @@ mod base;
 mod catalog;
 pub(super) mod chunk;
 pub(super) mod complete;
+mod damage;
 pub(super) mod encryption;
 pub(super) mod location;
 pub(super) mod manifest;
+mod metrics;
+mod period;
 mod plan;
 mod prune;
 mod receipts;
+mod retention;
 mod s3;
 mod save;
 pub(super) mod span;
@@ -25,6 +29,7 @@ use self::encryption::IdentityArgs;
 use self::location::Location;
 use self::manifest::SavedBucket;
 use self::prune::PruneArgs;
+pub(super) use self::receipts::is_stale;
 use self::s3::S3Args;
 use self::save::{Job, SaveArgs, Saved};
 use self::span::Shard;
@@ -74,7 +79,7 @@ enum BackupCommand {
         /// The directory that holds the backups, or s3://BUCKET/PREFIX
         #[arg(value_name = "ROOT")]
         root: Option<PathBuf>,
-        /// Print the time of the newest complete backup as a Prometheus metric
+        /// Print the time of the current backup, and the number of damaged ones, for Prometheus
         #[arg(long, requires = "root")]
         metrics: bool,
         #[command(flatten)]
@@ -143,6 +148,15 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    fn is_whole(&self) -> bool {
+        *self == Self::default()
+    }
+
+    fn includes(&self, name: &str) -> bool {
+        let is_in = |names: &[String]| names.iter().any(|one| one == name);
+        (self.buckets.is_empty() || is_in(&self.buckets)) && !is_in(&self.excluded)
+    }
+
     fn sorted(&self) -> Self {
         let mut sorted = self.clone();
         for names in [&mut sorted.buckets, &mut sorted.excluded] {
@@ -164,10 +178,7 @@ impl Selection {
         if let Some(name) = buckets.iter().chain(excluded).find(is_unknown) {
             return Err(unknown(&output::readable(name.as_bytes())));
         }
-        let is_selected = |item: &&T| {
-            let name = name_of(item);
-            (buckets.is_empty() || buckets.contains(name)) && !excluded.contains(name)
-        };
+        let is_selected = |item: &&T| self.includes(name_of(item));
         let selected: Vec<_> = items.iter().filter(is_selected).collect();
         if selected.is_empty() && !excluded.is_empty() {
             return Err(Failure::usage("--exclude-bucket leaves no bucket"));
@@ -203,7 +214,7 @@ without progress. A complete backup is never overwritten. `annulet restore` read
 pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failure> {
     let (transfer, json) = (&args.transfer, common.json);
     let open_root = |root: &Path| {
-        if transfer.shard.is_some() || transfer.selection != Selection::default() {
+        if transfer.shard.is_some() || !transfer.selection.is_whole() {
             let why = "--bucket, --exclude-bucket and --shard do not apply to whole backups";
             return Err(Failure::usage(why));
         }
@@ -250,7 +261,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
                 former,
                 ..
             }),
-        ) if flags.keep.is_none() => {
+        ) if !flags.has_rule() => {
             save("prune".as_ref(), former.over(args.requests), &args, common).await?;
         }
         (Some(_) | None, _) => {
@@ -274,6 +285,12 @@ async fn save(
     encryption::recipients(&args.save.recipients)?;
     let mistake = subcommand_warning(destination);
     confirm_intent(mistake.as_deref(), common.json)?;
+    let doubt = args
+        .save
+        .full_every
+        .as_ref()
+        .and_then(|one| one.doubt.as_ref());
+    let doubt = doubt.map(|doubt| format!("--full-every: {doubt}"));
     let client = connect::client(common).await?;
     client.mark_bulk();
     let job = Job {
@@ -284,20 +301,33 @@ async fn save(
         transfer: &args.transfer,
         requests,
         json: common.json,
-        warnings: RefCell::default(),
+        warnings: RefCell::new(Vec::from_iter(doubt)),
     };
     let saved = until_stopped(Box::pin(job.run()), Some(RESUME)).await;
     client.close().await;
-    let Saved { backup, is_resumed } = saved?;
+    let Saved {
+        mut backup,
+        is_resumed,
+    } = saved?;
     let mut warnings = job.warnings.take();
     for warning in warnings.iter().filter(|_| !common.json) {
         output::warning(warning);
     }
     warnings.extend(mistake);
+    let mut verb = "saved";
+    if args.save.verify {
+        backup.open_base().await?;
+        let buckets = backup.contents.buckets.iter();
+        let chunks: Vec<_> = buckets.flat_map(SavedBucket::parts).collect();
+        let verified = verify::everything(&backup, &chunks, args.transfer.parallel, common.json);
+        until_stopped(verified, None).await?;
+        verb = "saved and verified";
+    }
     let buckets: Vec<_> = backup.contents.buckets.iter().collect();
     let mut fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
+    fields["verified"] = args.save.verify.into();
     fields["shard"] = json!(args.transfer.shard.map(|shard| shard.index));
-    report(&backup, &buckets, "saved", fields, common.json)
+    report(&backup, &buckets, verb, fields, common.json)
 }
 
 async fn verify(
@@ -433,6 +463,8 @@ pub(super) fn now_ms() -> u64 {
 }
 
 pub(super) const RESUME: &str = "run the same command to resume";
+/// The most by which the clocks of two machines that run backups may differ.
+const CLOCK_SKEW_MS: u64 = 3_600_000;
 /// Subcommands of other backup tools.
 const VERBS: &[&str] = &[
     "check", "create", "delete", "info", "inspect", "list", "ls", "prune", "remove", "restore",

@@ -80,7 +80,7 @@ times and get new versions. A restore requires an admin certificate.
 A quota is suspended until the restore is complete.
 With --key or --prefix, it brings back deleted keys in a bucket that is in use, and leaves the \
 existing keys, the policy and the quota alone.
-If a restore is interrupted, run the same command to resume it.
+If a restore is interrupted, run the same command within six hours to resume it.
 To split a restore, run it once with --prepare, then with each --shard, and last with neither.";
 
 pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
@@ -149,6 +149,9 @@ impl Restore<'_> {
         if is_resumed && !self.json {
             output::note("note: resuming an earlier restore");
         }
+        if journal.is_void() && !self.json {
+            output::note("note: starting again, because the earlier restore is too old to resume");
+        }
         // The shards share the buckets and the journal, so only the other steps change those.
         let is_in_charge = !args.dry_run && args.transfer.shard.is_none();
         if is_in_charge {
@@ -167,7 +170,8 @@ impl Restore<'_> {
         }
         if is_in_charge && !args.prepare {
             for (target, tally) in targets.iter().zip(&tallies) {
-                warnings.extend(quota::reinstate(client, target, tally.bytes).await?);
+                let bytes = tally.bytes + tally.earlier_bytes;
+                warnings.extend(quota::reinstate(client, target, bytes).await?);
             }
             warnings.extend(journal.remove().await);
         }
@@ -190,6 +194,7 @@ impl Restore<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<(), Failure> {
         let client = self.client;
+        let mut is_claimed = false;
         for target in targets {
             let number = target.prepare(client, warnings).await?;
             if target.saved.chunks.is_empty() {
@@ -197,6 +202,7 @@ impl Restore<'_> {
             }
             if target.claim.is_none() {
                 target.claim = Some(journal.claim(number).await?);
+                is_claimed = true;
             }
             if !self.args.keys.is_partial() {
                 quota::suspend(client, target, number, journal).await?;
@@ -208,6 +214,9 @@ impl Restore<'_> {
                     BinaryBytes(bytes)
                 ));
             }
+        }
+        if is_claimed {
+            journal.record_progress().await?;
         }
         Ok(())
     }
@@ -287,7 +296,7 @@ impl Restore<'_> {
         Ok(oversized.into_iter().map(warning).collect())
     }
 
-    /// Writes the remaining chunks. Returns each target's totals, including earlier runs.
+    /// Writes the remaining chunks. Returns each target's totals.
     async fn write(
         &self,
         targets: &[Target<'_>],
@@ -374,7 +383,7 @@ impl Summary {
                 tally.keys.to_string(),
                 BinaryBytes(tally.bytes).to_string(),
                 tally.expired.to_string(),
-                tally.skipped.to_string(),
+                (tally.skipped + tally.skipped_as_restored).to_string(),
             ]
         }));
         output::table(&rows)?;
@@ -389,11 +398,20 @@ impl Summary {
             0 => String::new(),
             count => format!("; left alone because they exist: {}", counted(count, "key")),
         };
+        let skipped = match total.skipped_as_restored {
+            0 => String::new(),
+            count => format!(
+                "; skipped because an earlier run restored them: {}",
+                counted(count, "key")
+            ),
+        };
         let part = args
             .transfer
             .shard
             .map(|shard| format!(" shard {shard} of"));
         let part = part.unwrap_or_default();
-        output::line(&format!("{verb}{part} {store}: {keys}, {bytes}{kept}"))
+        output::line(&format!(
+            "{verb}{part} {store}: {keys}, {bytes}{kept}{skipped}"
+        ))
     }
 }

@@ -2,6 +2,7 @@
 //! covers S3, interruptions and other cluster sizes.
 
 mod bulk;
+mod damage;
 mod differential;
 mod encryption;
 mod prune;
@@ -222,6 +223,10 @@ fn invalid_backup_location_is_rejected_without_a_cluster() {
         ("backup dir --recipient age1", "not an X25519 public key"),
         ("backup dir --base a --full-every 7d", "cannot be used with"),
         ("backup prune .", "--keep is required"),
+        ("backup prune . --keep-last 0", "--keep is required"),
+        ("backup prune . --keep 30", "write `30d`"),
+        ("backup prune . --keep 6m", "write `months`"),
+        ("backup prune --keep-last 7", "with a location"),
         ("backup prune --keep 1d", "with a location"),
         ("backup prune . --keep 1d --bucket a", "do not apply"),
         ("backup verify missing", "cannot read missing"),
@@ -253,6 +258,28 @@ fn long_tier_a_backup_names_an_unavailable_bucket_and_can_be_completed_without_i
     refused(without("default"), 2, "leaves no bucket");
     refused(without("pages"), 2, "has no bucket pages");
     assert_eq!(restore(&target, &saved, "").expect(0).object()["keys"], 1);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn long_tier_an_unavailable_cache_is_left_out_unless_it_is_named() {
+    let dev = Dev::start();
+    run(&dev, "bucket create pages --cache 10MiB --replicas 1").expect(0);
+    put_all(&dev, "pages", 0..20, b"page");
+    put_all(&dev, "default", 0..20, b"v");
+    signal(dev.servers[2].0, "KILL");
+    let saved = backup(&dev, "saved");
+    let warning = saved["warnings"][0].as_str().unwrap();
+    assert!(warning.contains("bucket pages is a cache"), "{warning}");
+    let restored = restore(&one_node(), &dev.place.path("saved"), "").expect(0);
+    assert_eq!(restored.object()["buckets"].as_array().unwrap().len(), 1);
+    assert_eq!(restored.object()["keys"], 20);
+    for flags in [
+        "--bucket pages --bucket default",
+        "--exclude-bucket default",
+    ] {
+        run(&dev, &format!("backup other {flags}")).expect(3);
+    }
 }
 
 #[test]
@@ -299,6 +326,38 @@ fn run_later(dev: &Dev, hours: u32, command: &str) -> Done {
     command.env("HOURS_LATER", hours.to_string());
     let piped = std::process::Stdio::piped;
     Done::of(command.stdout(piped()).stderr(piped()).spawn().unwrap())
+}
+
+/// The backups in `root`, as `NAME=STATE`.
+fn states(dev: &Dev) -> String {
+    let listed = backup(dev, "list root");
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let state = |one: &Value| format!("{}={}", text(&one["name"]), text(&one["state"]));
+    Vec::from_iter(listed["backups"].as_array().unwrap().iter().map(state)).join(" ")
+}
+
+/// The number of damaged backups in `root`, and the start of the current one in seconds.
+fn gauges(dev: &Dev) -> (u64, u64) {
+    let listed = run(dev, "backup list root --metrics").expect(0);
+    let samples = listed.text().lines().filter(|line| !line.starts_with('#'));
+    let mut values = samples.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap());
+    (values.next().unwrap(), values.next().unwrap())
+}
+
+fn start_of(saved: &Value) -> u64 {
+    saved["started_at_ms"].as_u64().unwrap() / 1000
+}
+
+/// The value of a counter of the first node.
+fn counter(dev: &Dev, name: &str) -> u64 {
+    let mut metrics = String::new();
+    with_client(dev, async |client| {
+        let node = client.view().members[0].id;
+        metrics = client.node_metrics(node).await.unwrap();
+    });
+    let samples = metrics.lines().filter(|line| line.starts_with(name));
+    let value = |line: &str| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    samples.map(value).sum()
 }
 
 /// Starts a backup, and returns once it has saved `default` and is stuck in the bucket `large`.

@@ -107,6 +107,8 @@ backup:
   # How long backups are kept, such as 30d. This adds the CronJob NAME-prune.
   # By default, none is deleted.
   keep: ""
+  # The last backups of each bucket that are kept at any age, with its last two full ones.
+  keepLast: 7
   pruneSchedule: "0 14 * * *"
   # Further flags of `annulet backup`, such as --rate=50MB.
   extraArgs: []

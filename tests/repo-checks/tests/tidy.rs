@@ -261,12 +261,14 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let all: Vec<_> = metrics.chain(fields).collect();
     assert!(all.len() > 50, "{all:?}");
     let words = guide.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
-    // The names of two package files, a field of a backup's manifest, and the CLI's own metric.
+    // The names of two package files, a field of a backup's manifest, and the metrics of backups.
     let others = [
         "annulet_",
         "annulet_cli",
         "annulet_version",
         "annulet_backup_last_start_timestamp_seconds",
+        "annulet_backup_prune_failed",
+        "annulet_backups_damaged",
     ];
     let named = words.filter(|word| word.starts_with("annulet_") && !others.contains(word));
     // The compatibility tests compare this list with a running gateway.

@@ -1,12 +1,12 @@
 //! Chooses the base of a differential backup.
 
-use super::catalog;
 use super::chunk::Chunk;
 use super::complete::{Backup, Stored};
 use super::location::Location;
 use super::manifest::{BaseName, Header};
 use super::span::Span;
 use super::store::Store;
+use super::{catalog, damage};
 use crate::failure::Failure;
 use std::time::Duration;
 
@@ -36,16 +36,21 @@ impl Base {
             )));
         }
         let backup = Backup::read(&Store::open(base.clone())?, overlapping(span)).await?;
+        if !damage::recorded(&base).await?.is_empty() {
+            return Err(refuse("has failed verification"));
+        }
         match unsuitable(&backup.contents.header, header) {
             Some(why) => Err(refuse(why)),
             None => Ok(Self::new(name, backup)),
         }
     }
 
-    /// The newest suitable backup beside the destination, unless a full backup is due.
+    /// The newest suitable backup beside the destination, unless a full backup is due. Its
+    /// selection must include all of the `buckets`.
     pub(super) async fn newest(
         destination: &Location,
         header: &Header,
+        buckets: &[&str],
         full_every: Duration,
         span: Span,
     ) -> Result<Option<Self>, Failure> {
@@ -71,7 +76,10 @@ impl Base {
         }
         candidates.sort_by_key(|(started_at_ms, ..)| *started_at_ms);
         for (_, name, store) in candidates.into_iter().rev() {
-            if let Ok(Stored::Complete(backup)) = Backup::find(&store, overlapping(span)).await {
+            if let Ok(Stored::Complete(backup)) = Backup::find(&store, overlapping(span)).await
+                && (buckets.iter()).all(|name| backup.contents.selection.includes(name))
+                && (damage::recorded(&store.location).await).is_ok_and(|files| files.is_empty())
+            {
                 return Ok(Some(Self::new(name, *backup)));
             }
         }

@@ -6,12 +6,12 @@ use super::manifest::{
 };
 use super::plan::{self, Plan};
 use super::store::Store;
-use super::{receipts, timestamp};
+use super::{CLOCK_SKEW_MS, Selection, damage, metrics, now_ms, receipts, timestamp};
 use crate::failure::Failure;
 use crate::output;
+use crate::transfer::restore::JOURNAL_PREFIX;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
@@ -23,6 +23,7 @@ pub(super) struct Entry {
     pub(super) changed_at_ms: u64,
     /// This field and the following are set once it has finished.
     pub(super) sha256: Option<Sha256>,
+    pub(super) selection: Selection,
     pub(super) buckets: Vec<String>,
     pub(super) keys: u64,
     pub(super) stored_bytes: u64,
@@ -34,6 +35,8 @@ pub(super) enum State {
     Complete,
     Unfinished,
     MissingBase,
+    /// It needs a file that has failed verification.
+    Corrupt,
     /// Pruning has begun to delete it.
     Deleting,
     /// With the reason.
@@ -54,12 +57,11 @@ pub(super) async fn read(root: &Store) -> Result<Vec<Entry>, Failure> {
     }
     for index in 0..entries.len() {
         let entry = &entries[index];
-        let Some(base) = (entry.header.base.as_ref()).filter(|_| entry.state == State::Complete)
-        else {
+        let Some(base) = entry.header.base.as_ref().filter(|_| entry.is_whole()) else {
             continue;
         };
         entries[index].state = match entries.iter().find(|other| other.name == base.name) {
-            Some(found) if found.sha256.as_ref() == Some(&base.sha256) => State::Complete,
+            Some(found) if found.sha256.as_ref() == Some(&base.sha256) => continue,
             Some(found) if matches!(found.state, State::Unreadable(_)) => found.state.clone(),
             Some(_) | None => State::MissingBase,
         };
@@ -106,7 +108,14 @@ async fn inspect(root: &Store, name: &str) -> Result<Option<Entry>, Failure> {
     }
     if let Stored::Complete(backup) = Backup::find(&store, |_| true).await? {
         let buckets = &backup.contents.buckets;
+        let is_corrupt = damage::is_recorded(&backup).await?;
         return Ok(Some(Entry {
+            state: if is_corrupt {
+                State::Corrupt
+            } else {
+                State::Complete
+            },
+            selection: backup.contents.selection.clone(),
             header: backup.contents.header.clone(),
             shards: backup.shards,
             changed_at_ms: backup.contents.finished_at_ms,
@@ -136,9 +145,35 @@ impl Entry {
         output::readable(self.name.as_bytes())
     }
 
+    /// Whether all of its manifests exist, and those of its base.
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self.state, State::Complete | State::Corrupt)
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        matches!(self.state, State::Unreadable(_))
+    }
+
+    /// Whether its writer's clock was ahead, or ours is behind.
+    pub(super) fn is_future(&self, now_ms: u64) -> bool {
+        self.header.started_at_ms > now_ms.saturating_add(CLOCK_SKEW_MS)
+    }
+
+    /// Its buckets, without the journals of restores, which exist only for a while.
+    pub(super) fn lasting_buckets(&self) -> impl Iterator<Item = &String> {
+        (self.buckets.iter()).filter(|name| !name.starts_with(JOURNAL_PREFIX))
+    }
+
     pub(super) fn warning(&self) -> Option<String> {
+        let name = self.shown_name();
         match &self.state {
-            State::Unreadable(why) => Some(format!("{} cannot be read: {why}", self.shown_name())),
+            State::Unreadable(why) => Some(format!("{name} cannot be read: {why}")),
+            State::Corrupt => Some(format!(
+                "{name} needs a file that is corrupt or missing; `annulet backup verify` names it"
+            )),
+            State::Complete if self.is_future(now_ms()) => Some(format!(
+                "{name} is dated in the future, so it does not count; check the clocks"
+            )),
             State::Complete | State::Unfinished | State::MissingBase | State::Deleting => None,
         }
     }
@@ -148,6 +183,7 @@ impl Entry {
             State::Complete => "complete",
             State::Unfinished => "unfinished",
             State::MissingBase => "missing_base",
+            State::Corrupt => "corrupt",
             State::Deleting => "deleting",
             State::Unreadable(_) => "unreadable",
         }
@@ -193,7 +229,7 @@ impl Entry {
     }
 }
 
-pub(super) async fn list(root: &Store, metrics: bool, json: bool) -> Result<(), Failure> {
+pub(super) async fn list(root: &Store, as_metrics: bool, json: bool) -> Result<(), Failure> {
     let entries = read(root).await?;
     let warnings: Vec<_> = entries.iter().filter_map(Entry::warning).collect();
     if json {
@@ -204,8 +240,8 @@ pub(super) async fn list(root: &Store, metrics: bool, json: bool) -> Result<(), 
         );
     }
     warnings.iter().for_each(|warning| output::warning(warning));
-    if metrics {
-        return output::line(&exposition(&root.to_string(), &entries));
+    if as_metrics {
+        return output::line(&metrics::exposition(&root.to_string(), &entries, now_ms()));
     }
     if entries.is_empty() {
         return output::line(&format!("{root} holds no backups"));
@@ -226,34 +262,5 @@ pub(super) async fn list(root: &Store, metrics: bool, json: bool) -> Result<(), 
     output::table(&rows)
 }
 
-/// The start of each cluster's newest complete backup, in Prometheus's text format.
-fn exposition(location: &str, entries: &[Entry]) -> String {
-    let complete = entries
-        .iter()
-        .filter(|entry| entry.state == State::Complete);
-    let starts = complete.map(|entry| (entry.header.cluster.as_str(), entry.header.started_at_ms));
-    let mut newest = BTreeMap::new();
-    newest.extend(starts);
-    if newest.is_empty() {
-        newest.insert("", 0);
-    }
-    let escape = |text: &str| {
-        text.replace('\\', r"\\")
-            .replace('"', "\\\"")
-            .replace('\n', r"\n")
-    };
-    let location = escape(location);
-    let mut lines = vec![
-        format!("# HELP {METRIC} When the newest complete backup started, or 0 if there is none."),
-        format!("# TYPE {METRIC} gauge"),
-    ];
-    lines.extend(newest.into_iter().map(|(cluster, at_ms)| {
-        let (cluster, seconds) = (escape(cluster), at_ms / 1000);
-        format!(r#"{METRIC}{{location="{location}",cluster="{cluster}"}} {seconds}"#)
-    }));
-    lines.join("\n")
-}
-
 /// Marks the remains of a backup as ours, from the deletion of its manifest to the end.
 pub(super) const DELETING: &str = "deleting.json";
-const METRIC: &str = "annulet_backup_last_start_timestamp_seconds";

@@ -1,6 +1,7 @@
 //! A complete backup as one whole, with all of its shards and its base.
 
 use super::chunk::{Chunk, Listed, Record};
+use super::damage::{Damage, Fault};
 use super::encryption::{IdentityArgs, Key, locked};
 use super::location::Location;
 use super::manifest::{
@@ -21,9 +22,17 @@ pub(crate) struct Backup {
     pub(crate) sha256: Sha256,
     pub(super) contents: Contents,
     pub(super) shards: Option<u16>,
-    /// Without its chunks. Only [`Backup::open`] sets this field and the next.
+    /// Without its chunks. It is needed only to read the chunks, as is the key.
     base: Option<Box<Self>>,
     key: Option<Key>,
+}
+
+/// A file that a backup needs.
+pub(super) struct Needed<'a> {
+    /// The backup itself, or its base.
+    pub(super) holder: &'a Backup,
+    shard: Option<Shard>,
+    pub(super) listed: Listed,
 }
 
 /// What a location holds.
@@ -45,12 +54,32 @@ impl Backup {
             |chunk: &Chunk| shard.is_none_or(|own| Shard::at(chunk.position(), own.count) == own);
         let mut backup = Self::read(&Store::open(location)?, is_ours).await?;
         backup.key = identity.key(&backup.contents.header.recipients)?;
-        if let Some(name) = &backup.contents.header.base {
-            backup.base = Some(Box::new(
-                Self::base(&backup.location, name, |_| false).await?,
-            ));
-        }
+        backup.open_base().await?;
         Ok(backup)
+    }
+
+    /// Finds the base, so that the chunks that are kept from it can be read.
+    pub(super) async fn open_base(&mut self) -> Result<(), Failure> {
+        if let Some(name) = &self.contents.header.base {
+            self.base = Some(Box::new(Self::base(&self.root()?, name, |_| false).await?));
+        }
+        Ok(())
+    }
+
+    /// The location of the whole backup, even if this is a shard of it.
+    pub(super) fn root(&self) -> Result<Location, Failure> {
+        match self.contents.header.shard {
+            Some(_) => Ok(self.location.split()?.0),
+            None => Ok(self.location.clone()),
+        }
+    }
+
+    pub(super) fn with_base(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.base.as_deref())
+    }
+
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.contents.buckets.iter().flat_map(|one| &one.chunks)
     }
 
     /// Reads the manifests, and holds only the `wanted` chunks in memory.
@@ -74,7 +103,7 @@ impl Backup {
         base: &BaseName,
         wanted: impl Fn(&Chunk) -> bool,
     ) -> Result<Self, Failure> {
-        let location = of.split()?.0.child(&base.name)?;
+        let location = of.sibling(&base.name)?;
         let stored = match Store::find(location.clone())? {
             Some(store) => Self::find(&store, wanted).await?,
             None => Stored::Nothing,
@@ -167,6 +196,7 @@ impl Backup {
         }
         Ok(whole.map_or(Stored::Nothing, |mut contents| {
             contents.header = plan.terms.header.clone();
+            contents.selection = plan.terms.selection.clone();
             let sha256 = Sha256::of(checksums.as_bytes());
             let manifest = Manifest { sha256, contents };
             Stored::Complete(Box::new(Self::of(root, manifest, Some(plan.terms.shards))))
@@ -198,51 +228,116 @@ impl Backup {
     }
 
     /// The records that a chunk adds to the backup, if its files are intact. A locked backup
-    /// returns none.
+    /// returns none. Damage is recorded.
     pub(crate) async fn records(
         &self,
         policy: &Policy,
         chunk: &Chunk,
     ) -> Result<Vec<Record>, Failure> {
-        let own = self.store(chunk.shard)?;
-        let holder = match self.base.as_ref().filter(|_| chunk.kept.is_some()) {
-            Some(base) => {
-                &base.store(base.shards.map(|count| Shard::at(chunk.position(), count)))?
-            }
-            None => &own,
-        };
-        let stored = checked(holder, policy, chunk.file()).await?;
+        match self.decode(policy, chunk).await {
+            Ok(records) => Ok(records),
+            Err(fault) => Err(fault.recorded().await),
+        }
+    }
+
+    async fn decode(&self, policy: &Policy, chunk: &Chunk) -> Result<Vec<Record>, Fault> {
+        let data = self.data_file(chunk);
+        let stored = data.read(policy).await?;
         let mut bitmap = None;
         if let Some(kept) = &chunk.kept
-            && let Some(file) = kept.file()
+            && let Some(listed) = kept.file()
         {
-            bitmap = Some((kept, file.name.clone(), checked(&own, policy, file).await?));
+            let file = self.own_file(chunk, listed);
+            bitmap = Some((kept, file.read(policy).await?, file));
         }
         if self.is_locked() {
             return Ok(Vec::new());
         }
         let (entry, mode, key) = (chunk.clone(), policy.mode, self.key.clone());
         let records = compute(move || entry.decode(stored, mode, key.as_ref())).await?;
-        let records = records.map_err(|why| corrupt(holder, policy, &chunk.file().name, &why))?;
-        let Some((kept, name, bitmap)) = bitmap else {
+        let records = records.map_err(|why| data.corrupt(policy, &why))?;
+        let Some((kept, bitmap, file)) = bitmap else {
             return Ok(records);
         };
-        (kept.select(&bitmap, records)).map_err(|why| corrupt(&own, policy, &name, &why))
+        (kept.select(&bitmap, records)).map_err(|why| file.corrupt(policy, &why))
     }
 
     /// The tags of a chunk, if it has any and they are intact.
-    pub(super) async fn tags(&self, policy: &Policy, chunk: &Chunk) -> Result<Bytes, Failure> {
+    pub(super) async fn tags(&self, policy: &Policy, chunk: &Chunk) -> Result<Bytes, Fault> {
         match chunk.tags_file() {
-            Some(file) => checked(&self.store(chunk.shard)?, policy, file).await,
+            Some(listed) => self.own_file(chunk, listed).read(policy).await,
             None => Ok(Bytes::new()),
         }
     }
 
-    pub(super) fn store(&self, shard: Option<Shard>) -> Result<Store, Failure> {
-        Store::open(match shard {
-            Some(shard) => self.location.child(&shard.directory())?,
-            None => self.location.clone(),
+    /// All files that verification reads for a chunk.
+    pub(super) fn files<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = Needed<'a>> {
+        let own = chunk.own_files().into_iter();
+        let of_base = chunk.kept.as_ref().map(|_| self.data_file(chunk));
+        (own.map(|listed| self.own_file(chunk, listed))).chain(of_base)
+    }
+
+    pub(super) fn data_file(&self, chunk: &Chunk) -> Needed<'_> {
+        match self.base.as_ref().filter(|_| chunk.kept.is_some()) {
+            Some(base) => Needed {
+                holder: base,
+                shard: base.shards.map(|count| Shard::at(chunk.position(), count)),
+                listed: chunk.file(),
+            },
+            None => self.own_file(chunk, chunk.file()),
+        }
+    }
+
+    fn own_file(&self, chunk: &Chunk, listed: Listed) -> Needed<'_> {
+        Needed {
+            holder: self,
+            shard: chunk.shard,
+            listed,
+        }
+    }
+}
+
+impl Needed<'_> {
+    /// The location of the manifest that is beside the file.
+    pub(super) fn directory(&self) -> Result<Location, Failure> {
+        match self.shard {
+            Some(shard) => self.holder.location.child(&shard.directory()),
+            None => Ok(self.holder.location.clone()),
+        }
+    }
+
+    pub(super) fn damage(&self) -> Result<Damage, Failure> {
+        Ok(Damage {
+            backup: self.holder.root()?,
+            file: self.listed.sha256.clone(),
         })
+    }
+
+    /// The contents, if they have the listed length and checksum.
+    async fn read(&self, policy: &Policy) -> Result<Bytes, Fault> {
+        let corrupt = |why: &str| self.corrupt(policy, why);
+        let Listed { name, bytes, .. } = &self.listed;
+        let stored = Store::open(self.directory()?)?.fetch(name, *bytes).await?;
+        let stored = stored.ok_or_else(|| corrupt("the file is missing"))?;
+        let stored = stored.map_err(|why| corrupt(&why))?;
+        if stored.len() as u64 != *bytes {
+            let why = format!("it has {} bytes instead of {bytes}", stored.len());
+            return Err(corrupt(&why));
+        }
+        let copy = stored.clone();
+        if compute(move || Sha256::of(&copy)).await? != self.listed.sha256 {
+            return Err(corrupt(CHECKSUM_MISMATCH));
+        }
+        Ok(stored)
+    }
+
+    fn corrupt(&self, policy: &Policy, why: &str) -> Fault {
+        let file = format!("{} of bucket {}", self.listed.name, policy.name);
+        let directory = self.directory();
+        Fault {
+            failure: directory.map_or_else(|failure| failure, |at| at.corrupt(&file, why)),
+            damage: self.damage().ok(),
+        }
     }
 }
 
@@ -263,27 +358,4 @@ fn unfinished(store: &Store, detail: &str) -> Stored {
         Failure::failed(format!("the backup in {store} is incomplete{detail}"))
             .advise("finish it with the `annulet backup` command that started it"),
     )
-}
-
-/// The contents of a file, if it has the listed length and checksum.
-async fn checked(store: &Store, policy: &Policy, file: Listed) -> Result<Bytes, Failure> {
-    let corrupt = |why: &str| corrupt(store, policy, &file.name, why);
-    let stored = store.read(&file.name, file.bytes).await?;
-    let stored = stored.ok_or_else(|| corrupt("the file is missing"))?;
-    if stored.len() as u64 != file.bytes {
-        return Err(corrupt(&format!(
-            "it has {} bytes instead of {}",
-            stored.len(),
-            file.bytes
-        )));
-    }
-    let copy = stored.clone();
-    if compute(move || Sha256::of(&copy)).await? != file.sha256 {
-        return Err(corrupt(CHECKSUM_MISMATCH));
-    }
-    Ok(stored)
-}
-
-fn corrupt(store: &Store, policy: &Policy, file: &str, why: &str) -> Failure {
-    store.corrupt(&format!("{file} of bucket {}", policy.name), why)
 }

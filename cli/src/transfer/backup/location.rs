@@ -51,6 +51,18 @@ impl Location {
         })
     }
 
+    /// Another backup in the same directory or prefix.
+    pub(super) fn sibling(&self, name: &str) -> Result<Self, Failure> {
+        self.split()?.0.child(name)
+    }
+
+    /// The failure for a damaged file of the backup at this location.
+    pub(super) fn corrupt(&self, file: &str, why: &str) -> Failure {
+        let detail = output::readable(format!("{file}: {why}").as_bytes());
+        Failure::failed(format!("the backup in {self} is corrupt: {detail}"))
+            .advise("copy the file again from an intact copy, or use another backup")
+    }
+
     /// The parent, and the name within it. Symbolic links are resolved.
     pub(super) fn split(&self) -> Result<(Self, String), Failure> {
         let parts = match self {

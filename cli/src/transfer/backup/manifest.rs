@@ -1,5 +1,6 @@
 //! The manifest: a backup's buckets, their policies, and the checksums of their chunks.
 
+use super::Selection;
 use super::chunk::Chunk;
 use super::plan;
 use super::span::Shard;
@@ -32,6 +33,9 @@ pub(crate) struct Contents {
     /// The release that wrote the backup.
     pub(super) annulet_version: String,
     pub(super) finished_at_ms: u64,
+    /// Releases before 0.7.0 omit it.
+    #[serde(default, skip_serializing_if = "Selection::is_whole")]
+    pub(super) selection: Selection,
     pub(super) buckets: Vec<SavedBucket>,
 }
 
@@ -54,6 +58,9 @@ pub(super) struct Header {
     /// The checksum of the shard's plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<Sha256>,
+    /// Equal for plans that differ only in their start. Releases before 0.7.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) plan_id: Option<Sha256>,
 }
 
 /// The full backup on which a differential one depends.

@@ -2,13 +2,16 @@
 //!
 //! The first shard to arrive creates `shards-1.json`. If the backup goes stale, the first to notice
 //! creates `shards-2.json`, and so on. Only the shards of the newest plan count.
+//!
+//! Some servers ignore conditional writes, so shards that start together may replace each other's
+//! plan. That is harmless, because those plans have the same ID.
 
-use super::Selection;
 use super::complete::{Backup, Stored};
 use super::manifest::{Header, Sha256, VERSION, load, seal};
 use super::receipts::{self, is_stale, occupied};
 use super::span::{SHARDS_MAX, Shard};
 use super::store::Store;
+use super::{CLOCK_SKEW_MS, Selection};
 use crate::failure::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +21,7 @@ pub(super) struct Plan {
     pub(super) terms: Terms,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Terms {
     #[serde(flatten)]
     pub(super) header: Header,
@@ -63,7 +66,7 @@ impl Plan {
             Some(plan) => (!resumes_stale).then_some(plan.generation + 1),
         };
         if let Some(generation) = due {
-            let (_, bytes) = seal(VERSION, terms)?;
+            let (_, bytes) = seal(VERSION, &terms.identified(root, generation)?)?;
             root.try_create(&file(generation), bytes.into()).await?;
         }
         // The files or the progress seen above may be those of a shard that has made a new plan.
@@ -76,7 +79,11 @@ impl Plan {
 
     /// Whether a manifest or `started.json` with this header is that of the plan's shard.
     pub(super) fn includes(&self, shard: Shard, header: &Header) -> bool {
-        header.shard == Some(shard) && header.plan.as_ref() == Some(&self.sha256)
+        let own = &self.terms.header;
+        let is_equivalent = own.plan_id.is_some()
+            && header.plan_id == own.plan_id
+            && header.started_at_ms.abs_diff(own.started_at_ms) < CLOCK_SKEW_MS;
+        header.shard == Some(shard) && (header.plan.as_ref() == Some(&self.sha256) || is_equivalent)
     }
 
     /// The time of the latest progress of any shard, or the first such time that is `enough`.
@@ -100,6 +107,19 @@ impl Plan {
     async fn is_stale(&self, root: &Store) -> Result<bool, Failure> {
         let latest = self.progress_ms(root, |at_ms| !is_stale(at_ms)).await?;
         Ok(is_stale(latest))
+    }
+}
+
+impl Terms {
+    /// These terms with their ID, as a plan for this location.
+    fn identified(&self, root: &Store, generation: u32) -> Result<Self, Failure> {
+        let mut terms = self.clone();
+        terms.header.started_at_ms = 0;
+        // The name, because machines may mount the directory at different paths.
+        let name = root.location.split().ok().map(|(_, name)| name);
+        terms.header.plan_id = Some(seal(VERSION, &(name, generation, &terms))?.0);
+        terms.header.started_at_ms = self.header.started_at_ms;
+        Ok(terms)
     }
 }
 

@@ -1,39 +1,59 @@
 //! `annulet backup prune`: deletes old backups, whole.
 
 use super::catalog::{self, DELETING, Entry, State};
+use super::complete::Backup;
 use super::manifest::{MANIFEST, STARTED, VERSION, seal};
-use super::receipts::STALE_MS;
+use super::retention::Rule;
 use super::span::Shard;
 use super::store::Store;
-use super::{now_ms, plan};
+use super::{damage, now_ms, period, plan};
 use crate::failure::Failure;
-use crate::transfer::restore::JOURNAL_PREFIX;
-use crate::{output, units};
-use clap::Args;
+use crate::output;
+use clap::{ArgGroup, Args};
 use serde_json::json;
-use std::collections::{HashMap, HashSet};
+use std::fs::{self, File};
 use std::time::Duration;
 
 #[derive(Args, Debug)]
+#[command(group = ArgGroup::new("rule").multiple(true))]
 pub(super) struct PruneArgs {
     /// Keep the backups that finished within this time, such as 30d
-    #[arg(long, value_name = "D", value_parser = units::duration)]
-    pub(super) keep: Option<Duration>,
+    #[arg(long, value_name = "D", value_parser = period::keep, group = "rule")]
+    keep: Option<Duration>,
+    /// At any age, keep the last N good backups of each bucket, and its last two full ones
+    #[arg(long, value_name = "N", group = "rule")]
+    keep_last: Option<u32>,
     /// Also delete old backups that are unfinished, or whose base is missing
-    #[arg(long, requires = "keep")]
+    #[arg(long, requires = "rule")]
     unfinished: bool,
     /// Show what would be deleted
-    #[arg(long, requires = "keep")]
+    #[arg(long, requires = "rule")]
     dry_run: bool,
 }
 
+impl PruneArgs {
+    pub(super) fn has_rule(&self) -> bool {
+        self.keep.is_some() || self.keep_last.is_some()
+    }
+}
+
 pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<(), Failure> {
-    let keep = args
-        .keep
-        .ok_or_else(|| Failure::usage("--keep is required, such as --keep 30d"))?;
-    let entries = catalog::read(root).await?;
-    let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-    let reasons = reasons_to_keep(&entries, now_ms(), keep_ms, args.unfinished);
+    let keep_last = args.keep_last.unwrap_or(0);
+    if args.keep.is_none() && keep_last == 0 {
+        let why = "--keep is required, such as --keep 30d, unless --keep-last is at least 1";
+        return Err(Failure::usage(why));
+    }
+    let mut entries = catalog::read(root).await?;
+    let rule = Rule {
+        now_ms: now_ms(),
+        keep_ms: u64::try_from(args.keep.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+        keep_last,
+        deletes_unfinished: args.unfinished,
+    };
+    if rule.reasons_to_keep(&entries).contains(&None) {
+        check_floor(root, &mut entries, &rule, args.dry_run).await?;
+    }
+    let reasons = rule.reasons_to_keep(&entries);
     let decided = || entries.iter().zip(&reasons);
     let doomed = decided().filter(|(_, reason)| reason.is_none());
     let mut doomed: Vec<_> = doomed.map(|(entry, _)| entry).collect();
@@ -70,64 +90,42 @@ pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<()
     output::table(&rows)
 }
 
-/// For each backup, the reason to keep it, or `None` to delete it. `entries` has the oldest first.
-fn reasons_to_keep(
-    entries: &[Entry],
-    now_ms: u64,
-    keep_ms: u64,
-    deletes_unfinished: bool,
-) -> Vec<Option<&'static str>> {
-    let mut newest = HashMap::new();
-    for entry in entries
-        .iter()
-        .filter(|entry| entry.state == State::Complete)
-    {
-        // The journal of a restore would keep a backup forever.
-        let buckets = entry
-            .buckets
-            .iter()
-            .filter(|name| !name.starts_with(JOURNAL_PREFIX));
-        newest.extend(buckets.map(|bucket| ((&entry.header.cluster, bucket), &entry.name)));
-    }
-    let newest: HashSet<_> = newest.into_values().collect();
-    let own_reason = |entry: &Entry| {
-        let age_ms = now_ms.saturating_sub(entry.changed_at_ms);
-        match entry.state {
-            State::Deleting => None,
-            State::Unreadable(_) => Some("unreadable"),
-            State::Unfinished if !deletes_unfinished => Some("unfinished"),
-            State::MissingBase if !deletes_unfinished => Some("missing_base"),
-            State::Unfinished if age_ms < STALE_MS => Some("recent"),
-            State::Complete | State::Unfinished | State::MissingBase if age_ms < keep_ms => {
-                Some("recent")
-            }
-            State::Complete | State::Unfinished | State::MissingBase => {
-                newest.contains(&entry.name).then_some("newest")
-            }
+/// Sees that the backups on which pruning relies have all of their files. One that lacks any is
+/// corrupt, and an older one takes its place.
+async fn check_floor(
+    root: &Store,
+    entries: &mut [Entry],
+    rule: &Rule,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let mut floor = rule.floor(entries);
+    for index in (0..entries.len()).rev() {
+        let entry = &mut entries[index];
+        if floor[index].is_none() || entry.state != State::Complete {
+            continue;
         }
-    };
-    let kept = entries.iter().filter(|entry| own_reason(entry).is_some());
-    let bases: HashSet<_> = kept
-        .filter_map(|entry| Some(&entry.header.base.as_ref()?.name))
-        .collect();
-    let is_any_unreadable = entries.iter().any(|entry| entry.warning().is_some());
-    let reason = |entry: &Entry| {
-        let is_full = entry.state == State::Complete && entry.header.base.is_none();
-        own_reason(entry)
-            .or((is_full && bases.contains(&entry.name)).then_some("base"))
-            .or((is_full && is_any_unreadable).then_some("possible_base"))
-    };
-    entries.iter().map(reason).collect()
+        let store = Store::open(root.location.child(&entry.name)?)?;
+        let mut backup = Backup::read(&store, |_| true).await?;
+        backup.open_base().await?;
+        if let Some(damage) = damage::find_missing(&backup).await? {
+            if !dry_run {
+                // The next run finds it again if the disk is too full for the marker.
+                damage.record().await.ok();
+            }
+            entry.state = State::Corrupt;
+            floor = rule.floor(entries);
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the files that we have written, and the directories that this empties.
 async fn delete(store: &Store, entry: &Entry) -> Result<(), Failure> {
-    store
-        .write(DELETING, seal(VERSION, &entry.header)?.1.into())
-        .await?;
     // Without any of these three, the rest is no backup.
-    for file in [STARTED.to_owned(), MANIFEST.to_owned(), plan::file(1)] {
-        store.delete(vec![file]).await?;
+    let metadata = [STARTED.to_owned(), MANIFEST.to_owned(), plan::file(1)];
+    // A full server refuses the marker. The metadata then goes last, for the next run to find.
+    if entry.state == State::Deleting || mark(store, entry, &metadata).await {
+        store.delete(metadata.to_vec()).await?;
     }
     let children = store.children().await?;
     for name in children
@@ -140,15 +138,29 @@ async fn delete(store: &Store, entry: &Entry) -> Result<(), Failure> {
             clear(&shard).await?;
         }
     }
-    let plans = children
-        .files
-        .into_iter()
-        .filter(|file| plan::is_file(file));
-    store.delete(plans.collect()).await?;
     clear(store).await?;
+    let is_ours = |file: &String| plan::is_file(file) || damage::marked(file).is_some();
+    let others = children.files.into_iter().filter(is_ours);
+    store.delete(others.chain(metadata).collect()).await?;
     store.delete(vec![DELETING.into()]).await?;
     store.remove_if_empty();
     Ok(())
+}
+
+/// Marks a backup as being deleted, and returns whether that worked. A directory may have no free
+/// block, so its metadata becomes the marker.
+async fn mark(store: &Store, entry: &Entry, metadata: &[String]) -> bool {
+    if let Some(directory) = store.directory() {
+        let rename = |file| fs::rename(directory.join(file), directory.join(DELETING)).is_ok();
+        let is_renamed = metadata.iter().any(rename);
+        // Some file systems cannot sync a directory.
+        File::open(directory).and_then(|open| open.sync_all()).ok();
+        return is_renamed;
+    }
+    match seal(VERSION, &entry.header) {
+        Ok((_, marker)) => store.write(DELETING, marker.into()).await.is_ok(),
+        Err(_) => false,
+    }
 }
 
 async fn clear(store: &Store) -> Result<(), Failure> {
@@ -156,91 +168,4 @@ async fn clear(store: &Store) -> Result<(), Failure> {
     store.delete(store.contents().await?).await?;
     store.remove_if_empty();
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::transfer::backup::manifest::{BaseName, Header, Sha256};
-
-    const DAY_MS: u64 = 86_400_000;
-
-    fn entry(day: u64, state: State, base: Option<u64>, cluster: &str, buckets: &[&str]) -> Entry {
-        let base = base.map(|day| BaseName {
-            name: day.to_string(),
-            sha256: Sha256::of(b""),
-        });
-        Entry {
-            name: day.to_string(),
-            state,
-            header: Header {
-                cluster: cluster.into(),
-                base,
-                ..Header::default()
-            },
-            changed_at_ms: day * DAY_MS,
-            buckets: buckets.iter().map(ToString::to_string).collect(),
-            ..Entry::default()
-        }
-    }
-
-    fn decide(entries: &[Entry], keep_days: u64, unfinished: bool) -> String {
-        let reasons = reasons_to_keep(entries, 100 * DAY_MS, keep_days * DAY_MS, unfinished);
-        Vec::from_iter(reasons.iter().map(|reason| reason.unwrap_or("-"))).join(" ")
-    }
-
-    #[test]
-    fn the_newest_backup_of_each_cluster_and_bucket_stays_with_its_base() {
-        let complete =
-            |day, base, cluster, buckets| entry(day, State::Complete, base, cluster, buckets);
-        let entries = [
-            complete(1, None, "other", &["a"]),
-            complete(2, None, "main", &["a", "annulet-restore-1"]),
-            complete(3, Some(2), "main", &["a", "b"]),
-            complete(4, None, "main", &["a", "b"]),
-            complete(5, Some(4), "main", &["a", "b"]),
-            complete(95, None, "main", &["a"]),
-            complete(96, Some(95), "main", &["a"]),
-        ];
-        assert_eq!(
-            decide(&entries, 10, false),
-            "newest - - base newest recent recent"
-        );
-        assert_eq!(
-            decide(&entries, 0, false),
-            "newest - - base newest base newest"
-        );
-    }
-
-    #[test]
-    fn unfinished_backups_need_a_flag_and_a_running_one_always_stays() {
-        let entries = [
-            entry(1, State::Complete, None, "main", &["a"]),
-            entry(2, State::Unfinished, Some(1), "main", &[]),
-            entry(3, State::Deleting, None, "main", &[]),
-            entry(4, State::Complete, None, "main", &["a"]),
-            entry(5, State::Complete, None, "main", &["a"]),
-            entry(6, State::MissingBase, Some(3), "main", &["a"]),
-            entry(100, State::Unfinished, Some(4), "main", &[]),
-        ];
-        assert_eq!(
-            decide(&entries, 0, false),
-            "base unfinished - base newest missing_base unfinished"
-        );
-        assert_eq!(decide(&entries, 0, true), "- - - base newest - recent");
-    }
-
-    #[test]
-    fn any_full_backup_may_be_the_base_of_an_unreadable_one() {
-        let entries = [
-            entry(0, State::Unreadable(String::new()), None, "", &[]),
-            entry(1, State::Complete, None, "main", &["a"]),
-            entry(2, State::Complete, Some(1), "main", &["a"]),
-            entry(3, State::Complete, None, "main", &["a"]),
-        ];
-        assert_eq!(
-            decide(&entries, 0, true),
-            "unreadable possible_base - newest"
-        );
-    }
 }

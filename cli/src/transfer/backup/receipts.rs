@@ -96,7 +96,7 @@ pub(super) async fn progress_ms(store: &Store) -> Result<u64, Failure> {
 }
 
 /// Whether progress of this time is too old to build on, or comes from a wrong clock.
-pub(super) fn is_stale(progress_ms: u64) -> bool {
+pub(crate) fn is_stale(progress_ms: u64) -> bool {
     now_ms().abs_diff(progress_ms) > STALE_MS
 }
 

@@ -135,7 +135,9 @@ fn split(location: &str) -> Result<(&str, Path), Failure> {
     if !is_name(bucket) {
         return Err(invalid("bucket name"));
     }
-    let prefix = Path::parse(prefix).map_err(|_| invalid("prefix"))?;
+    // A script that appends `/NAME` to a prefix with a final slash leaves an empty part.
+    let parts: Vec<_> = prefix.split('/').filter(|part| !part.is_empty()).collect();
+    let prefix = Path::parse(parts.join("/")).map_err(|_| invalid("prefix"))?;
     Ok((bucket, prefix))
 }
 

@@ -10,6 +10,7 @@ use super::base::Base;
 use super::complete::Backup;
 use super::location::Location;
 use super::manifest::{Contents, Header, Manifest, Policy, SavedBucket};
+use super::period::Period;
 use super::plan::Plan;
 use super::span::{Shard, Span};
 use super::store::Store;
@@ -22,7 +23,6 @@ use annulet::{BucketPolicy, Client, Level};
 use clap::Args;
 use std::cell::RefCell;
 use std::path::PathBuf;
-use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub(super) struct SaveArgs {
@@ -30,14 +30,18 @@ pub(super) struct SaveArgs {
     #[arg(long, value_name = "FULL")]
     pub(super) base: Option<PathBuf>,
     /// Use the newest full backup beside DEST as the base, unless it is this old, such as 7d
-    #[arg(long, value_name = "D", value_parser = units::duration, conflicts_with = "base")]
-    full_every: Option<Duration>,
+    #[arg(long, value_name = "D", value_parser = Period::parse, conflicts_with = "base")]
+    pub(super) full_every: Option<Period>,
     /// Encrypt to this `age` public key; repeat the flag for up to 64
     #[arg(long = "recipient", value_name = "KEY")]
     pub(super) recipients: Vec<String>,
     /// Resume an interrupted backup even if it is stale, or was read at a weaker level
     #[arg(long)]
     resume: bool,
+    /// Afterwards, read the backup or the shard again, and check its checksums. If that fails, the
+    /// same command replaces an unsharded backup within six hours
+    #[arg(long)]
+    pub(super) verify: bool,
     /// Most bytes of keys and values to read in a second, such as 50MB [default: no limit]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     rate: Option<usize>,
@@ -64,7 +68,8 @@ pub(super) struct Saved {
 impl Job<'_> {
     pub(super) async fn run(&self) -> Result<Saved, Failure> {
         let view = self.client.newest_view().await?;
-        let numbers = self.select(&view)?;
+        let selected = self.select(&view)?;
+        let numbers: Vec<_> = selected.iter().map(|bucket| bucket.number).collect();
         let mut header = Header {
             cluster: view.cluster.to_string(),
             seed: Some(view.seed),
@@ -72,7 +77,8 @@ impl Job<'_> {
             recipients: encryption::recipients(&self.args.recipients)?,
             ..Header::default()
         };
-        let base = self.choose_base(&header).await?;
+        let names: Vec<_> = selected.iter().map(|bucket| bucket.name.as_str()).collect();
+        let base = self.choose_base(&header, &names).await?;
         header.base = base.as_ref().map(|base| base.name.clone());
         let Some(shard) = self.transfer.shard else {
             let run = self.open_whole(header, &view).await?;
@@ -95,13 +101,12 @@ impl Job<'_> {
         };
         let root = Store::open(self.destination.clone())?;
         match Plan::newest(&root).await? {
-            Some(newest) if newest.sha256 == plan.sha256 => Ok(saved),
+            Some(newest) if newest.includes(shard, &saved.backup.contents.header) => Ok(saved),
             Some(_) | None => Err(superseded(&root)),
         }
     }
 
-    /// The numbers of the selected buckets.
-    fn select(&self, view: &View) -> Result<Vec<u32>, Failure> {
+    fn select<'a>(&self, view: &'a View) -> Result<Vec<&'a BucketPolicy>, Failure> {
         let mut selection = self.transfer.selection.sorted();
         selection.excluded.retain(|name| {
             let exists = view.bucket_named(name).is_some();
@@ -115,8 +120,7 @@ impl Job<'_> {
             Failure::usage(format!("bucket {name} does not exist"))
                 .advise("run `annulet bucket list` to see the existing buckets")
         };
-        let buckets = selection.apply(&view.buckets, |bucket| &bucket.name, unknown)?;
-        Ok(buckets.iter().map(|bucket| bucket.number).collect())
+        selection.apply(&view.buckets, |bucket| &bucket.name, unknown)
     }
 
     async fn save(
@@ -151,11 +155,14 @@ impl Job<'_> {
                 self.omit(&output::readable(bucket.name.as_bytes()))?;
                 continue;
             }
+            let Some(chunks) = chunks.remove(&bucket.number) else {
+                continue;
+            };
             saved.push(SavedBucket {
                 policy: Policy::of(bucket, view),
                 number: Some(bucket.number),
                 level: self.level(bucket),
-                chunks: chunks.remove(&bucket.number).unwrap_or_default(),
+                chunks,
             });
         }
         if let Some(base) = &base {
@@ -167,6 +174,7 @@ impl Job<'_> {
             header: run.header,
             annulet_version: env!("CARGO_PKG_VERSION").into(),
             finished_at_ms: now_ms(),
+            selection: self.transfer.selection.sorted(),
             buckets: saved,
         };
         let manifest = Manifest::write(&run.store, contents).await?;

@@ -1,5 +1,6 @@
 //! Reads and writes the files of a backup, in a directory or in S3.
 
+use super::catalog::DELETING;
 use super::chunk::DATA;
 use super::location::Location;
 use super::manifest::{MANIFEST, STARTED, Sha256};
@@ -9,13 +10,14 @@ use super::s3::Secrets;
 use super::s3::retry::{has_code, is_busy, status};
 use super::tags::{KEEP, TAGS};
 use crate::failure::Failure;
-use crate::output;
+use crate::retry::PAUSES;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use std::cell::Cell;
+use std::collections::HashMap;
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
 use std::sync::Arc;
@@ -114,18 +116,28 @@ impl Store {
 
     /// The contents of a file, or `None` if it does not exist.
     pub(super) async fn read(&self, file: &str, bytes_max: u64) -> Result<Option<Bytes>, Failure> {
+        let found = self.fetch(file, bytes_max).await?;
+        found.transpose().map_err(|why| self.corrupt(file, &why))
+    }
+
+    /// Like [`Store::read`], but the inner error describes a file that is certainly damaged.
+    pub(super) async fn fetch(
+        &self,
+        file: &str,
+        bytes_max: u64,
+    ) -> Result<Option<Result<Bytes, String>>, Failure> {
         let read = self.retry(async || {
             let found = self.objects.get(&file.into()).await?;
             let size = found.meta.size;
             if size > bytes_max {
-                let why = format!("it has {size} bytes, more than {bytes_max}");
-                return Ok(Err(self.corrupt(file, &why)));
+                return Ok(Err(format!("it has {size} bytes, more than {bytes_max}")));
             }
             found.bytes().await.map(Ok)
         });
         match read.await {
-            Ok(checked) => checked.map(Some),
+            Ok(checked) => Ok(Some(checked)),
             Err(error @ Error::NotFound { .. }) if !has_code(&error, NO_BUCKET) => Ok(None),
+            Err(error) if is_disk_error(&error) => Ok(Some(Err("the disk cannot read it".into()))),
             Err(error) => Err(self.failed("read", file, &error)),
         }
     }
@@ -157,33 +169,53 @@ impl Store {
 
     /// Writes a file unless it exists. Returns whether it has these contents.
     pub(super) async fn try_create(&self, file: &str, bytes: Bytes) -> Result<bool, Failure> {
-        match self.put(file, &bytes, PutMode::Create).await {
-            Ok(()) => return Ok(true),
-            // The server does not support conditional writes.
-            Err(error) if status(&error) == Some(501) => {}
-            Err(Error::AlreadyExists { .. } | Error::NotImplemented { .. }) => {}
-            // A local conditional put needs hard links, which not every file system has.
-            Err(_) if self.directory().is_some() => {}
-            Err(error) => return Err(self.failed("write", file, &error)),
-        }
-        // The file may be from an attempt of this request whose response was lost.
-        match self.read(file, bytes.len() as u64 + (1 << 20)).await? {
-            None => self.write(file, bytes).await.map(|()| true),
-            Some(found) => Ok(found == bytes),
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let is_conflict = match self.put(file, &bytes, PutMode::Create).await {
+                Ok(()) => return Ok(true),
+                // The server does not support conditional writes.
+                Err(error) if status(&error) == Some(501) => false,
+                Err(Error::NotImplemented { .. }) => false,
+                Err(Error::AlreadyExists { .. }) => true,
+                // A local conditional put needs hard links, which not every file system has.
+                Err(_) if self.directory().is_some() => false,
+                Err(error) => return Err(self.failed("write", file, &error)),
+            };
+            // The file may be from an attempt of this request whose response was lost.
+            if let Some(found) = self.read(file, bytes.len() as u64 + (1 << 20)).await? {
+                return Ok(found == bytes);
+            }
+            // S3 answers 409 while another upload of the file is in progress.
+            match pauses.next().filter(|_| is_conflict) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return self.write(file, bytes).await.map(|()| true),
+            }
         }
     }
 
     /// The files in a directory of the backup, the least recently written first.
     pub(super) async fn list(&self, directory: &str) -> Result<Vec<String>, Failure> {
-        let files = self.retry(async || {
-            let found = self.objects.list(Some(&directory.into()));
-            let dated = |file: ObjectMeta| (file.last_modified, file.location.to_string());
-            found.map_ok(dated).try_collect::<Vec<_>>().await
-        });
-        let files = files.await;
-        let mut files = files.map_err(|error| self.failed("list", directory, &error))?;
+        let files = self.listing(directory).await?.into_iter();
+        let dated = |file: ObjectMeta| (file.last_modified, file.location.to_string());
+        let mut files: Vec<_> = files.map(dated).collect();
         files.sort();
         Ok(files.into_iter().map(|(_, file)| file).collect())
+    }
+
+    /// The length of each file of the chunks.
+    pub(super) async fn lengths(&self) -> Result<HashMap<String, u64>, Failure> {
+        let mut lengths = HashMap::new();
+        for directory in [DATA, TAGS, KEEP] {
+            let files = self.listing(directory).await?.into_iter();
+            lengths.extend(files.map(|file| (file.location.to_string(), file.size)));
+        }
+        Ok(lengths)
+    }
+
+    async fn listing(&self, directory: &str) -> Result<Vec<ObjectMeta>, Failure> {
+        let list = async || (self.objects.list(Some(&directory.into())).try_collect()).await;
+        let files = self.retry(list).await;
+        files.map_err(|error| self.failed("list", directory, &error))
     }
 
     pub(super) async fn children(&self) -> Result<Children, Failure> {
@@ -219,6 +251,8 @@ impl Store {
             while let Some(result) = deleted.next().await {
                 match result {
                     Ok(_) | Err(Error::NotFound { .. }) => {}
+                    // Garage reports an absent key within the reply to a bulk delete.
+                    Err(error) if error.to_string().contains("(code: NoSuchKey)") => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -277,7 +311,8 @@ impl Store {
         for directory in DIRECTORIES.into_iter().chain([""]) {
             let entries = fs::read_dir(root.join(directory)).into_iter().flatten();
             for entry in entries.flatten() {
-                let is_ours = |file| !directory.is_empty() || [STARTED, MANIFEST].contains(&file);
+                let is_metadata = |file| [STARTED, MANIFEST, DELETING].contains(&file);
+                let is_ours = |file| !directory.is_empty() || is_metadata(file);
                 if staged_for(&entry.file_name().to_string_lossy()).is_some_and(is_ours) {
                     // A file that stays only wastes space.
                     fs::remove_file(entry.path()).ok();
@@ -296,9 +331,7 @@ impl Store {
     }
 
     pub(super) fn corrupt(&self, file: &str, why: &str) -> Failure {
-        let detail = output::readable(format!("{file}: {why}").as_bytes());
-        Failure::failed(format!("the backup in {self} is corrupt: {detail}"))
-            .advise("copy the file again from an intact copy, or use another backup")
+        self.location.corrupt(file, why)
     }
 
     async fn put(&self, file: &str, bytes: &Bytes, mode: PutMode) -> Result<(), Error> {
@@ -366,6 +399,13 @@ fn create_directory(path: &Path) -> io::Result<()> {
 fn staged_for(file: &str) -> Option<&str> {
     let (name, number) = file.rsplit_once('#')?;
     number.parse::<u32>().is_ok().then_some(name)
+}
+
+fn is_disk_error(error: &Error) -> bool {
+    let error: &(dyn std::error::Error + 'static) = error;
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    let mut codes = causes.filter_map(|error| error.downcast_ref::<io::Error>()?.raw_os_error());
+    codes.any(|code| code == rustix::io::Errno::IO.raw_os_error())
 }
 
 /// A bucket with Object Lock refuses uploads that have neither `Content-MD5` nor a checksum.

@@ -2,10 +2,11 @@
 
 use super::chunk::{Chunk, Record};
 use super::complete::Backup;
+use super::damage;
 use super::manifest::Policy;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream::{self, StreamExt};
 
 /// Checks the chunks, and passes the records of each to `inspect`.
 pub(crate) async fn run(
@@ -33,7 +34,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Also checks the tags, which a restore does not need.
+/// Also checks the tags, which a restore does not need, and forgets damage that has been repaired.
 pub(super) async fn everything(
     backup: &Backup,
     chunks: &[(&Policy, &Chunk)],
@@ -42,6 +43,14 @@ pub(super) async fn everything(
 ) -> Result<(), Failure> {
     run(backup, chunks, parallel, json, |_, _, _| ()).await?;
     let reads = stream::iter(chunks).map(|&(policy, chunk)| backup.tags(policy, chunk));
-    let reads = reads.buffer_unordered(parallel.into());
-    reads.try_for_each(|_| async { Ok(()) }).await
+    let mut reads = reads.buffer_unordered(parallel.into());
+    while let Some(read) = reads.next().await {
+        if let Err(fault) = read {
+            return Err(fault.recorded().await);
+        }
+    }
+    // Verification needs no right to list or to delete.
+    let chunks: Vec<_> = chunks.iter().map(|(_, chunk)| *chunk).collect();
+    damage::forget(backup, &chunks).await.ok();
+    Ok(())
 }

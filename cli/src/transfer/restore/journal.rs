@@ -1,7 +1,8 @@
 //! The progress of a restore, kept in a temporary bucket of the target cluster.
 //!
 //! Unlike a local file, the bucket cannot outlive the data that it describes, and any machine can
-//! resume from it. It has four kinds of keys:
+//! resume from it. It has five kinds of keys:
+//! - `progress`: the time of the latest claim or chunk. Six hours later, all claims are void;
 //! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
 //! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
 //! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys;
@@ -13,10 +14,10 @@ use super::writer::retry;
 use crate::failure::Failure;
 use crate::pages::Pages;
 use crate::seeds;
-use crate::transfer::backup::RequestArgs;
 use crate::transfer::backup::chunk::{Chunk, Record};
 use crate::transfer::backup::complete::Backup;
 use crate::transfer::backup::manifest::{SavedBucket, Sha256, hexadecimal};
+use crate::transfer::backup::{RequestArgs, is_stale, now_ms};
 use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
 use annulet_protocol::limits::BUCKETS_MAX;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub(super) struct Journal<'a> {
     requests: RequestArgs,
     name: String,
     exists: bool,
+    /// Whether the earlier runs are too old to build on, because the data may have changed since.
+    is_void: bool,
     /// The entries of earlier runs.
     entries: HashMap<String, String>,
 }
@@ -48,6 +51,11 @@ pub(super) struct Tally {
     /// The selected keys that were left alone because they exist.
     #[serde(default)]
     pub(super) existing: u64,
+    /// The keys that an earlier run or a shard has written, and their size.
+    #[serde(default)]
+    pub(super) skipped_as_restored: u64,
+    #[serde(skip)]
+    pub(super) earlier_bytes: u64,
 }
 
 impl<'a> Journal<'a> {
@@ -69,6 +77,7 @@ impl<'a> Journal<'a> {
             requests: args.requests,
             exists: client.newest_view().await?.bucket_named(&name).is_some(),
             name,
+            is_void: false,
             entries: HashMap::new(),
         };
         if journal.exists {
@@ -85,12 +94,19 @@ impl<'a> Journal<'a> {
                     journal.entries.insert(text(&entry.key), value);
                 }
             }
+            // Releases before 0.7.0 record no time.
+            let at_ms = journal.entries.get(PROGRESS).and_then(|at| at.parse().ok());
+            journal.is_void = !journal.entries.is_empty() && at_ms.is_none_or(is_stale);
         }
         Ok(journal)
     }
 
     pub(super) fn exists(&self) -> bool {
         self.exists
+    }
+
+    pub(super) fn is_void(&self) -> bool {
+        self.is_void
     }
 
     pub(super) async fn create(
@@ -115,7 +131,8 @@ impl<'a> Journal<'a> {
 
     /// The claim of an earlier run on a bucket.
     pub(super) fn earlier_claim(&self, bucket_number: u32) -> Option<String> {
-        self.entries.get(&bucket_number.to_string()).cloned()
+        let claim = self.entries.get(&bucket_number.to_string());
+        claim.filter(|_| !self.is_void).cloned()
     }
 
     /// Starts on a bucket. The new claim invalidates any chunks that earlier runs recorded for it.
@@ -123,6 +140,11 @@ impl<'a> Journal<'a> {
         let claim = hexadecimal(&seeds::draw::<8>()?);
         self.put(&bucket_number.to_string(), &claim).await?;
         Ok(claim)
+    }
+
+    /// Makes all claims in the journal valid, so void ones must have been replaced.
+    pub(super) async fn record_progress(&self) -> Result<(), Failure> {
+        self.put(PROGRESS, &now_ms().to_string()).await
     }
 
     /// The quota that an earlier run has suspended.
@@ -135,9 +157,16 @@ impl<'a> Journal<'a> {
             .await
     }
 
-    /// The tally of a chunk that an earlier run has restored.
+    /// The tally of a chunk that an earlier run has restored, and that this one therefore skips.
     pub(super) fn find(&self, target: &Target<'_>, chunk: &Chunk) -> Option<Tally> {
-        serde_json::from_str(self.entries.get(&key(target, chunk))?).ok()
+        let earlier: Tally = serde_json::from_str(self.entries.get(&key(target, chunk))?).ok()?;
+        Some(Tally {
+            keys: 0,
+            bytes: 0,
+            skipped_as_restored: earlier.keys,
+            earlier_bytes: earlier.bytes,
+            ..earlier
+        })
     }
 
     pub(super) async fn record(
@@ -147,7 +176,8 @@ impl<'a> Journal<'a> {
         tally: Tally,
     ) -> Result<(), Failure> {
         let value = json!(tally).to_string();
-        self.put(&key(target, chunk), &value).await
+        self.put(&key(target, chunk), &value).await?;
+        self.record_progress().await
     }
 
     /// Whether an earlier run has begun the siblings of a record, and not ended them.
@@ -222,6 +252,8 @@ impl AddAssign for Tally {
         self.expired += other.expired;
         self.skipped += other.skipped;
         self.existing += other.existing;
+        self.skipped_as_restored += other.skipped_as_restored;
+        self.earlier_bytes += other.earlier_bytes;
     }
 }
 
@@ -239,3 +271,5 @@ fn key(target: &Target<'_>, chunk: &Chunk) -> String {
 fn quota_key(bucket_number: u32) -> String {
     format!("quota/{bucket_number}")
 }
+
+const PROGRESS: &str = "progress";

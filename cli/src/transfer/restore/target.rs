@@ -72,12 +72,15 @@ pub(super) async fn plan<'a>(
         }
         let is_claimed = target.claim.is_some() || saved.chunks.is_empty();
         if is_shard && !args.dry_run && !(journal.exists() && is_claimed) {
-            return Err(
-                Failure::usage("this restore has not been prepared, or is complete")
-                    .advise("first run the same command once with --prepare in place of --shard"),
-            );
+            let why = if journal.is_void() {
+                "this restore has made no progress for six hours, or an older release prepared it"
+            } else {
+                "this restore has not been prepared, or is complete"
+            };
+            return Err(Failure::usage(why)
+                .advise("first run the same command once with --prepare in place of --shard"));
         }
-        target.check(&view, args.overwrite || is_partial)?;
+        target.check(&view, journal, args.overwrite || is_partial)?;
         targets.push(target);
     }
     let new = targets.iter().filter(|target| target.existing.is_none());
@@ -112,7 +115,7 @@ fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>,
 }
 
 impl Target<'_> {
-    fn check(&self, view: &View, overwrite: bool) -> Result<(), Failure> {
+    fn check(&self, view: &View, journal: &Journal<'_>, overwrite: bool) -> Result<(), Failure> {
         let replicas_max = view.table.list_length;
         let policy = &self.policy;
         let name = self.policy.shown_name();
@@ -153,8 +156,11 @@ impl Target<'_> {
         }
         let has_keys = !self.saved.chunks.is_empty();
         if self.holds_data && has_keys && self.claim.is_none() && !overwrite {
-            return Err(Failure::usage(format!("bucket {name} already holds data"))
-                .advise(format!("pass --overwrite, {alternatives}")));
+            let mut why = format!("bucket {name} already holds data");
+            if journal.is_void() {
+                why += ", and the earlier restore of this backup is too old to resume";
+            }
+            return Err(Failure::usage(why).advise(format!("pass --overwrite, {alternatives}")));
         }
         Ok(())
     }

@@ -99,7 +99,6 @@ fn an_unsuitable_base_is_refused_and_a_lost_one_is_named() {
     assert!(!path("new").exists());
 
     fs::remove_dir_all(path("full/tags")).unwrap();
-    refused(run(&dev, "--json backup verify full"), 3, "tags/");
     let saved = backup(&dev, "untagged --base full");
     assert!(
         saved["warnings"][0]
@@ -108,6 +107,7 @@ fn an_unsuitable_base_is_refused_and_a_lost_one_is_named() {
             .contains("saved in full")
     );
     expect_current(&dev, "untagged", "");
+    refused(run(&dev, "--json backup verify full"), 3, "tags/");
 
     fs::remove_dir_all(path("full")).unwrap();
     refused(restore(&other, &path("next"), ""), 3, "is missing");
@@ -130,4 +130,17 @@ fn one_nightly_command_takes_a_full_backup_when_it_is_due() {
         base(8, 192),
     ];
     assert_eq!(json!(bases), json!([null, "0", "0", null, "7"]));
+}
+
+#[test]
+fn changed_keys_are_not_read_singly_if_they_are_the_majority() {
+    let dev = one_node();
+    put_all(&dev, "default", 0..3000, b"old");
+    backup(&dev, "full");
+    put_all(&dev, "default", 300..3100, b"new");
+    let reads = || counter(&dev, "annulet_reads_total ");
+    let before = reads();
+    backup(&dev, "most --base full");
+    assert!(reads() - before < 1500, "{} reads", reads() - before);
+    expect_current(&dev, "most", "");
 }

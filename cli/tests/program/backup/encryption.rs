@@ -79,7 +79,40 @@ fn no_file_shows_a_key_or_a_value_and_only_a_recipient_restores() {
 
 #[test]
 fn a_private_key_in_the_wrong_place_is_not_printed() {
-    let secret = Identity::generate().to_string();
-    let done = Place::new().run(&["backup", "saved", "--recipient", secret.expose_secret()]);
-    assert!(!done.expect(2).stderr.contains("AGE-SECRET"));
+    let place = Place::new();
+    let post_quantum = age::pq::Identity::generate().to_string();
+    let encrypted = fixture().with_file_name("format-2").join("differential");
+    let encrypted = encrypted.to_str().unwrap();
+    for secret in [Identity::generate().to_string(), post_quantum] {
+        let secret = secret.expose_secret();
+        for args in [
+            &["backup", "saved", "--recipient", secret][..],
+            &["restore", encrypted, "--identity", secret],
+            &["restore", encrypted, secret],
+            &["--json", "backup", "verify", secret],
+        ] {
+            let stderr = place.run(args).expect(2).stderr;
+            assert!(!stderr.contains(&secret[20..40]), "{stderr}");
+        }
+    }
+}
+
+#[test]
+fn a_post_quantum_key_works_also_from_a_file_in_utf_16() {
+    let dev = one_node();
+    let identity = age::pq::Identity::generate();
+    let text = format!("\u{feff}{}\r\n", identity.to_string().expose_secret());
+    let units = text.encode_utf16().flat_map(u16::to_le_bytes);
+    let file = dev.place.write("identity", Vec::from_iter(units));
+    let save = format!("--json backup saved --recipient {}", identity.to_public());
+    let mixed = format!("{save} --recipient {}", generate(&dev, "other"));
+    refused(run(&dev, &mixed), 2, "both post-quantum and X25519");
+    put_all(&dev, "default", 0..20, b"v");
+    run(&dev, &save).expect(0);
+    expect_current(&dev, "saved", &format!("--identity {}", file.display()));
+
+    assert!(run(&dev, "restore saved").expect(2).stderr.len() < 500);
+    dev.place.write("sealed", b"age-encryption.org/v1\n\xff");
+    let sealed = run(&dev, "--json restore saved --identity sealed");
+    refused(sealed, 2, "is itself encrypted");
 }

@@ -2,13 +2,6 @@
 
 use super::*;
 
-fn states(dev: &Dev) -> String {
-    let listed = backup(dev, "list root");
-    let text = |value: &Value| value.as_str().unwrap().to_owned();
-    let state = |one: &Value| format!("{}={}", text(&one["name"]), text(&one["state"]));
-    Vec::from_iter(listed["backups"].as_array().unwrap().iter().map(state)).join(" ")
-}
-
 #[test]
 fn pruning_deletes_whole_backups_and_nothing_else() {
     let dev = one_node();
@@ -99,4 +92,39 @@ fn a_backup_that_cannot_be_restored_is_not_the_newest() {
             .unwrap()
             .contains("version 99")
     );
+}
+
+#[test]
+fn a_clock_that_is_ahead_deletes_no_recent_backup_and_silences_no_alert() {
+    let dev = one_node();
+    let starts = ["a", "b", "c"].map(|name| start_of(&backup(&dev, &format!("root/{name}"))));
+    let ahead = |command: &str| run_later(&dev, 90 * 24, command).expect(0).object();
+    ahead("--json backup root/d");
+    let pruned = ahead("--json backup prune root --keep 30d --keep-last 3");
+    assert_eq!(pruned["deleted"], json!(["a"]));
+    assert_eq!(gauges(&dev), (0, starts[2]));
+    let pruned = backup(&dev, "prune root --keep-last 2");
+    assert_eq!(pruned["deleted"], json!([]));
+    assert!(pruned["warnings"][0].to_string().contains("in the future"));
+}
+
+#[test]
+fn a_backup_of_some_buckets_is_neither_current_nor_a_base_for_the_others() {
+    let dev = one_node();
+    run(&dev, "bucket create flags --mode strong").expect(0);
+    let whole = backup(&dev, "root/whole");
+    let later = |hours, args: &str| {
+        let command = format!("--json backup root/{args} --full-every 7d");
+        run_later(&dev, hours, &command).expect(0).object()["base"].clone()
+    };
+    run_later(&dev, 1, "backup root/flags --bucket flags").expect(0);
+    assert_eq!(gauges(&dev), (0, start_of(&whole)));
+    assert_eq!(later(2, "all"), "whole");
+    assert_eq!(later(2, "some --bucket flags"), "flags");
+}
+
+#[test]
+fn an_ambiguous_period_between_full_backups_only_warns() {
+    let saved = backup(&one_node(), "root/a --full-every 7");
+    assert!(saved["warnings"][0].to_string().contains("write `7d`"));
 }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 #[test]
@@ -58,6 +59,26 @@ fn uploads_adapt_to_the_server_and_use_the_kms_key() {
             assert_eq!(head.contains(header), head.starts_with("PUT"), "{head}");
         }
     }
+}
+
+#[test]
+fn a_conditional_write_is_repeated_after_a_conflict_and_an_absent_key_is_deleted() {
+    let dev = one_node();
+    let has_conflicted = AtomicBool::new(false);
+    let s3 = Mock::start(move |_, head| {
+        if head.starts_with("PUT") && !has_conflicted.swap(true, Ordering::Relaxed) {
+            return Some((409, "ConditionalRequestConflict"));
+        }
+        head.starts_with("POST").then_some((200, "NoSuchKey"))
+    });
+    let saved = s3.run(&dev.place, "backup", &[]).expect(0).object();
+    assert_eq!(saved["warnings"], serde_json::json!([]));
+    let requests = s3.requests.lock().unwrap();
+    let starts = requests
+        .iter()
+        .filter(|head| head.starts_with("PUT /b/p/started"));
+    let are_conditional = Vec::from_iter(starts.map(|head| head.contains("if-none-match: ")));
+    assert_eq!(are_conditional, [true, true]);
 }
 
 struct Mock {
@@ -124,6 +145,14 @@ fn serve(
     let words: Vec<_> = head.split(' ').collect();
     let (status, body) = match (refuse(&head), &words[..]) {
         (Some((DISCONNECT, _)), _) => return Ok(()),
+        // As Garage answers a bulk delete.
+        (Some((200, code)), _) => {
+            let fields = format!("<Key>p/started.json</Key><Code>{code}</Code><Message/>");
+            (
+                200,
+                format!("<DeleteResult><Error>{fields}</Error></DeleteResult>").into(),
+            )
+        }
         (Some((status, code)), _) => (status, error(code)),
         (_, ["PUT", path, ..]) => {
             objects.insert((*path).to_owned(), body);

@@ -49,7 +49,8 @@ fn any_number_of_processes_saves_verifies_and_restores_every_key_once() {
     assert!(policies(&target)["default"]["max_bytes"].is_null());
     // The last step needs no chunk that a shard has restored.
     fs::remove_dir_all(saved.join("2-of-5/data")).unwrap();
-    assert_eq!(restore(&target, &saved, "").expect(0).object()["keys"], 609);
+    let last = restore(&target, &saved, "").expect(0).object();
+    assert_eq!([&last["keys"], &last["skipped_as_restored"]], [0, 609]);
     assert_eq!(policies(&target), policies(&source));
     assert_eq!(contents(&target), contents(&source));
 }
@@ -97,22 +98,54 @@ fn a_missing_or_foreign_shard_is_refused_before_anything_is_restored() {
 fn a_shard_reads_only_its_span() {
     let dev = one_node();
     put_all(&dev, "default", 0..4000, &[7; 1000]);
-    let sent = || {
-        let mut metrics = String::new();
-        with_client(&dev, async |client| {
-            metrics = client
-                .node_metrics(client.view().members[0].id)
-                .await
-                .unwrap();
-        });
-        let mut lines = metrics.lines();
-        let bytes = lines.find_map(|line| line.strip_prefix("annulet_sent_bytes_total "));
-        bytes.unwrap().parse::<u64>().unwrap()
-    };
+    let sent = || counter(&dev, "annulet_sent_bytes_total ");
     let before = sent();
     let saved = backup(&dev, "saved --shard 7/32")["bytes"]
         .as_u64()
         .unwrap();
     let read = sent() - before;
     assert!(saved < read && read < 2 * saved, "{read} bytes for {saved}");
+}
+
+#[test]
+fn shards_that_replace_each_others_plan_make_one_backup_unless_a_night_lies_between() {
+    for (hours, code) in [(0, 0), (24, 3)] {
+        let dev = one_node();
+        let path = |name| dev.place.path(name);
+        put_all(&dev, "default", 0..50, b"v");
+        backup(&dev, "saved --shard 0/2");
+        fs::rename(path("saved"), path("aside")).unwrap();
+        run_later(&dev, hours, "backup saved --shard 1/2").expect(0);
+        fs::rename(path("aside/0-of-2"), path("saved/0-of-2")).unwrap();
+        fs::rename(path("saved"), path("moved")).unwrap();
+        run(&dev, "backup verify moved").expect(code);
+    }
+}
+
+#[test]
+fn the_progress_of_a_restore_is_void_after_six_hours_but_its_quota_is_not() {
+    let dev = one_node();
+    put_all(&dev, "default", 0..50, b"saved");
+    run(&dev, "bucket set default --max-bytes 1MiB").expect(0);
+    backup(&dev, "monday");
+    let expected = (policies(&dev), contents(&dev));
+    let later =
+        |hours, flags: &str| run_later(&dev, hours, &format!("--json restore monday{flags}"));
+    later(0, " --overwrite --prepare").expect(0);
+    later(4, " --shard 0/2").expect(0);
+    later(4, " --shard 1/2").expect(0);
+    put_all(&dev, "default", 0..50, b"spoilt");
+    let skipped = run_later(&dev, 9, "restore monday --dry-run").expect(0);
+    let skipped = skipped.text();
+    assert!(skipped.contains(": 0 keys"), "{skipped}");
+    assert!(skipped.contains("restored them: 50 keys"), "{skipped}");
+
+    refused(later(11, " --shard 0/2"), 2, "no progress for six hours");
+    refused(later(11, ""), 2, "too old to resume");
+    let restored = later(11, " --overwrite").expect(0).object();
+    assert_eq!(
+        [&restored["keys"], &restored["skipped_as_restored"]],
+        [50, 0]
+    );
+    assert_eq!((policies(&dev), contents(&dev)), expected);
 }

@@ -4,6 +4,9 @@
 {{- $name := include "annulet.name" . }}
 {{- $root := trimSuffix "/" $backup.destination }}
 {{- $shards := $backup.shards | default 1 | int }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion | toString }}
+{{- /* Releases before 0.7.0 refuse --verify and --keep-last. */}}
+{{- $isCurrent := not (regexMatch "^v?0\\.[0-6]\\." $tag) }}
 {{- range $task := ternary (list "backup" "prune") (list "backup") (not (empty $backup.keep)) }}
 {{- $isBackup := eq $task "backup" }}
 ---
@@ -66,7 +69,6 @@ spec:
           {{- end }}
           containers:
             - name: {{ $task }}
-              {{- $tag := $.Values.image.tag | default $.Chart.AppVersion }}
               image: "{{ $.Values.image.repository }}:{{ $tag }}"
               imagePullPolicy: {{ $.Values.image.pullPolicy }}
               args:
@@ -79,6 +81,9 @@ spec:
                 # If a late pod started the backup again, the finished pods would not run again,
                 # and the Job would succeed with shards missing. The deadline limits the age.
                 - --resume
+                {{- end }}
+                {{- if $isCurrent }}
+                - --verify
                 {{- end }}
                 {{- with $backup.fullEvery }}
                 - --full-every={{ . }}
@@ -93,6 +98,9 @@ spec:
                 - prune
                 - {{ quote $root }}
                 - --keep={{ $backup.keep }}
+                {{- if $isCurrent }}
+                - --keep-last={{ dig "keepLast" 7 $backup | int }}
+                {{- end }}
                 - --unfinished
                 {{- end }}
                 {{- if $backup.instanceCredentials }}

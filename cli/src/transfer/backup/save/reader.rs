@@ -1,4 +1,7 @@
 //! Reads the keys of a span in the order of their hashes, without the values that the base has.
+//!
+//! A differential backup scans only the keys, and reads each changed value singly. That costs
+//! three times as much as a scanned value, so it scans the values once most keys have changed.
 
 use crate::clock;
 use crate::failure::Failure;
@@ -19,17 +22,21 @@ pub(super) struct Reader<'a> {
     bucket: Bucket,
     number: u32,
     options: ReadOptions,
+    span: Span,
     pages: Pages,
-    known: Option<Known>,
+    scans_values: bool,
+    known: Option<Known<'a>>,
     /// The rest of the last page.
     scanned: VecDeque<ScanEntry>,
     ready: VecDeque<(u64, Item)>,
 }
 
 /// The records of a chunk of the base.
-pub(super) struct Known {
+pub(super) struct Known<'a> {
     pub(super) positions: HashMap<Tag, usize>,
     pub(super) mean_bytes: u64,
+    /// Shared by the readers of a bucket.
+    pub(super) mostly_changed: &'a Cell<bool>,
 }
 
 pub(super) enum Item {
@@ -50,24 +57,20 @@ impl<'a> Reader<'a> {
         bucket: &BucketPolicy,
         span: Span,
         options: ReadOptions,
-        known: Option<Known>,
+        known: Option<Known<'a>>,
     ) -> Result<Self, Failure> {
-        let scan = ScanOptions {
-            keys_only: known.is_some(),
-            page_entries: PAGE_ENTRIES_MAX,
-            // A hash alone is the cursor before all keys with that hash.
-            cursor: Some(format!("{:016x}", span.first)),
-            level: options.level,
-            timeout: options.timeout,
-            ..ScanOptions::default()
-        };
-        let pages = Pages::of(client.bucket(&bucket.name), scan, None)?;
+        let scans_values = known.as_ref().is_none_or(|one| one.mostly_changed.get());
+        let handle = client.bucket(&bucket.name);
+        // A hash alone is the cursor before all keys with that hash.
+        let cursor = Some(format!("{:016x}", span.first));
         Ok(Self {
             client,
-            bucket: client.bucket(&bucket.name),
+            pages: scan(&handle, &options, cursor, span, scans_values)?,
+            bucket: handle,
             number: bucket.number,
             options,
-            pages: pages.ending_at(span.last),
+            span,
+            scans_values,
             known,
             scanned: VecDeque::new(),
             ready: VecDeque::new(),
@@ -82,22 +85,25 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<u64>, Failure> {
         while self.ready.is_empty() {
             if self.scanned.is_empty() {
-                match self.pages.next(&say).await? {
-                    Some(page) => self.scanned = page.entries.into(),
+                match self.next_page(&say).await? {
+                    Some(entries) => self.scanned = entries.into(),
                     None => return Ok(None),
                 }
             }
             let items = match &self.known {
-                Some(known) => {
+                Some(known) if !self.scans_values => {
                     let (count, items) = self.compare(known, &say).await?;
                     self.scanned.drain(..count);
                     items
                 }
-                None => (self
-                    .scanned
-                    .drain(..)
-                    .map(|entry| (entry.key.clone(), Item::Read(entry))))
-                .collect(),
+                known => {
+                    let item = |entry: ScanEntry| {
+                        let position = known.as_ref().and_then(|known| known.position(&entry));
+                        let key = entry.key.clone();
+                        (key, position.map_or(Item::Read(entry), Item::Kept))
+                    };
+                    self.scanned.drain(..).map(item).collect()
+                }
             };
             // Scans find a bucket by its name, which may have passed to a new bucket.
             let view = self.client.view();
@@ -116,18 +122,32 @@ impl<'a> Reader<'a> {
         self.ready.pop_front().map(|(_, item)| item)
     }
 
+    async fn next_page(&mut self, say: &impl Fn(&str)) -> Result<Option<Vec<ScanEntry>>, Failure> {
+        let cursor = self.pages.cursor().map(str::to_owned);
+        let mut page = self.pages.next(say).await?;
+        if let Some(known) = self.known.as_ref().filter(|_| !self.scans_values)
+            && (page.as_ref()).is_some_and(|page| known.lacks_most(&page.entries))
+        {
+            known.mostly_changed.set(true);
+            self.scans_values = true;
+            self.pages = scan(&self.bucket, &self.options, cursor, self.span, true)?;
+            page = self.pages.next(say).await?;
+        }
+        Ok(page.map(|page| page.entries))
+    }
+
     /// Looks up the next scanned keys in the base, and reads those that it lacks. Returns the
     /// number of keys, and the items of those that still exist.
     async fn compare(
         &self,
-        known: &Known,
+        known: &Known<'_>,
         say: &impl Fn(&str),
     ) -> Result<(usize, Vec<(Bytes, Item)>), Failure> {
         let value_bytes_max = self.client.view().value_bytes_max as usize;
         let mut reads_left = (READ_BYTES_MAX / value_bytes_max.max(1)).clamp(4, 256);
         let mut items = Vec::new();
         for entry in &self.scanned {
-            let position = known.positions.get(&tag(entry)).copied();
+            let position = known.position(entry);
             items.push(async move {
                 let item = match position {
                     Some(position) => Some(Item::Kept(position)),
@@ -177,6 +197,36 @@ impl<'a> Reader<'a> {
     }
 }
 
+impl Known<'_> {
+    fn position(&self, entry: &ScanEntry) -> Option<usize> {
+        self.positions.get(&tag(entry)).copied()
+    }
+
+    fn lacks_most(&self, entries: &[ScanEntry]) -> bool {
+        let sample = entries.iter().take(SAMPLE_KEYS);
+        let changed = sample.filter(|entry| self.position(entry).is_none());
+        changed.count() > SAMPLE_KEYS / 2
+    }
+}
+
+fn scan(
+    bucket: &Bucket,
+    options: &ReadOptions,
+    cursor: Option<String>,
+    span: Span,
+    with_values: bool,
+) -> Result<Pages, Failure> {
+    let options = ScanOptions {
+        keys_only: !with_values,
+        page_entries: PAGE_ENTRIES_MAX,
+        cursor,
+        level: options.level,
+        timeout: options.timeout,
+        ..ScanOptions::default()
+    };
+    Ok(Pages::of(bucket.clone(), options, None)?.ending_at(span.last))
+}
+
 impl Pace {
     pub(super) fn new(rate: Option<usize>) -> Self {
         Self {
@@ -198,5 +248,7 @@ impl Pace {
 
 /// What the concurrent reads of changed keys may return, if every value has the maximum size.
 const READ_BYTES_MAX: usize = 128 << 20;
+/// The keys of a page that decide whether most have changed. Hash order makes them a fair sample.
+const SAMPLE_KEYS: usize = 128;
 /// How much unused time a reader may make up for.
 const BURST: Duration = Duration::from_secs(1);

@@ -15,11 +15,12 @@ use crate::transfer::backup::chunk::{Builder, Chunk, Record};
 use crate::transfer::backup::manifest::Policy;
 use crate::transfer::backup::receipts::{Receipt, Start};
 use crate::transfer::backup::span::{Span, separator};
+use crate::transfer::backup::store::Store;
 use crate::transfer::backup::tags::{self, Bitmap};
 use crate::transfer::backup::{RESUME, compute, now_ms};
 use annulet::{BucketPolicy, Level, ReadOptions};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 struct Scan<'a> {
@@ -32,6 +33,10 @@ struct Scan<'a> {
     weights: HashMap<u32, u64>,
     /// The keys that this run has saved, and the position of the progress bar.
     done: Cell<(u64, u64)>,
+    /// Whether most keys of a bucket have changed since the base, by bucket number.
+    mostly_changed: HashMap<u32, Cell<bool>>,
+    /// The caches that are left out because they cannot be read, by bucket number.
+    unreadable: RefCell<HashMap<u32, Failure>>,
 }
 
 /// A part of a bucket.
@@ -43,7 +48,8 @@ struct Range<'a> {
     base: Option<(&'a Policy, &'a Chunk)>,
 }
 
-/// The chunks of each bucket, by its number. Those of a deleted bucket are incomplete.
+/// The chunks of each bucket, by its number. Those of a deleted bucket are incomplete, and a cache
+/// that cannot be read is left out.
 pub(super) async fn run(
     job: &Job<'_>,
     run: &Run,
@@ -64,21 +70,37 @@ pub(super) async fn run(
         progress: Progress::start("keys", Some(weights.values().sum()), job.json),
         weights,
         done: Cell::default(),
+        mostly_changed: HashMap::from_iter(buckets.iter().map(|one| (one.number, false.into()))),
+        unreadable: RefCell::default(),
     };
     let chunks = scan.save(buckets).await;
     scan.progress.finish();
-    chunks
+    let (mut chunks, mut unreadable) = (chunks?, scan.unreadable.take());
+    chunks.retain(|number, _| !unreadable.contains_key(number));
+    for bucket in buckets {
+        let Some(failure) = unreadable.remove(&bucket.number) else {
+            continue;
+        };
+        if chunks.is_empty() {
+            return Err(failure);
+        }
+        let name = output::readable(bucket.name.as_bytes());
+        job.warn(format!(
+            "bucket {name} is a cache that cannot be read, and is left out: {failure}"
+        ));
+    }
+    Ok(chunks)
 }
 
 impl<'a> Scan<'a> {
     async fn save(
-        &self,
+        &'a self,
         buckets: &[&'a BucketPolicy],
     ) -> Result<HashMap<u32, Vec<Chunk>>, Failure> {
         let parallel = self.job.transfer.parallel.into();
         let firsts = stream::iter(buckets).map(|bucket| self.begin(bucket));
         let mut firsts = firsts.buffer_unordered(parallel);
-        let mut chunks: HashMap<u32, Vec<Chunk>> = HashMap::new();
+        let mut chunks = HashMap::from_iter(buckets.iter().map(|one| (one.number, Vec::new())));
         let mut ranges = Vec::new();
         while let Some((first, rest)) = firsts.try_next().await? {
             chunks.extend(first.map(|first| (first.start.bucket_number, first.chunks)));
@@ -94,7 +116,7 @@ impl<'a> Scan<'a> {
 
     /// Divides a bucket into ranges. Without chunks of a base, this saves the first chunk.
     async fn begin(
-        &self,
+        &'a self,
         bucket: &'a BucketPolicy,
     ) -> Result<(Option<Receipt>, Vec<Range<'a>>), Failure> {
         let span = self.job.span();
@@ -123,7 +145,7 @@ impl<'a> Scan<'a> {
         ))
     }
 
-    async fn save_range(&self, mut range: Range<'a>) -> Result<(u32, Vec<Chunk>), Failure> {
+    async fn save_range(&'a self, mut range: Range<'a>) -> Result<(u32, Vec<Chunk>), Failure> {
         let mut chunks = Vec::new();
         let mut reader = None;
         while let Some(receipt) = self.next_chunk(range, &mut reader).await? {
@@ -135,15 +157,19 @@ impl<'a> Scan<'a> {
     }
 
     /// Saves the first chunk of a range, unless an earlier run has. `reader` is at the start of the
-    /// range, if there is one. Returns `None` if the bucket has been deleted.
+    /// range, if there is one. Returns `None` if the bucket is left out.
     async fn next_chunk(
-        &self,
+        &'a self,
         range: Range<'a>,
         reader: &mut Option<Reader<'a>>,
     ) -> Result<Option<Receipt>, Failure> {
+        let number = range.bucket.number;
+        if self.unreadable.borrow().contains_key(&number) {
+            return Ok(None);
+        }
         let start = Start {
             started_at_ms: self.run.header.started_at_ms,
-            bucket_number: range.bucket.number,
+            bucket_number: number,
             span: range.span,
         };
         if let Some(receipt) = self.run.receipts.as_ref().and_then(|all| all.get(&start)) {
@@ -159,10 +185,15 @@ impl<'a> Scan<'a> {
             Ok(filled) => filled,
             Err(failure) => {
                 let view = self.job.client.newest_view().await;
-                if view.is_ok_and(|view| view.had_bucket(range.bucket.number)) {
+                if view.is_ok_and(|view| view.had_bucket(number)) {
                     return Ok(None);
                 }
-                return Err(self.unreadable(failure, range.bucket));
+                let failure = self.explain(failure, range.bucket);
+                if !(failure.is_retryable() && self.is_dispensable(number)) {
+                    return Err(failure);
+                }
+                self.unreadable.borrow_mut().insert(number, failure);
+                return Ok(None);
             }
         };
         let last = next.map_or(range.span.last, |next| next - 1);
@@ -179,7 +210,7 @@ impl<'a> Scan<'a> {
         Ok(Some(receipt))
     }
 
-    async fn reader(&self, range: Range<'a>) -> Result<Reader<'a>, Failure> {
+    async fn reader(&'a self, range: Range<'a>) -> Result<Reader<'a>, Failure> {
         let options = ReadOptions {
             level: self.job.level(range.bucket),
             timeout: Some(self.job.requests.timeout),
@@ -187,7 +218,7 @@ impl<'a> Scan<'a> {
         };
         let mut known = None;
         if let Some((base, (policy, chunk))) = self.base.zip(range.base) {
-            match Self::known(base, policy, chunk).await {
+            match self.known(base, range.bucket, policy, chunk).await {
                 Ok(found) => known = Some(found),
                 Err(failure) => (self.job).warn(format!("{failure}; its keys are saved in full")),
             }
@@ -195,15 +226,30 @@ impl<'a> Scan<'a> {
         Reader::new(self.job.client, range.bucket, range.span, options, known)
     }
 
-    async fn known(base: &Base, policy: &Policy, chunk: &Chunk) -> Result<Known, Failure> {
-        let (store, file) = (base.backup.store(chunk.shard)?, chunk.file());
+    async fn known(
+        &self,
+        base: &Base,
+        bucket: &BucketPolicy,
+        policy: &Policy,
+        chunk: &Chunk,
+    ) -> Result<Known<'_>, Failure> {
+        let file = base.backup.data_file(chunk);
+        let (store, file) = (Store::open(file.directory()?)?, file.listed);
         if store.size(&file.name).await? != Some(file.bytes) {
             return Err(store.corrupt(&file.name, "the file is missing or truncated"));
         }
+        let tags = base.backup.tags(policy, chunk).await;
         Ok(Known {
-            positions: tags::positions(&base.backup.tags(policy, chunk).await?),
+            positions: tags::positions(&tags.map_err(|fault| fault.failure)?),
             mean_bytes: chunk.bytes / chunk.keys.max(1),
+            mostly_changed: &self.mostly_changed[&bucket.number],
         })
+    }
+
+    /// Whether a bucket is a cache that the user has not asked for by name.
+    fn is_dispensable(&self, number: u32) -> bool {
+        let limit = self.job.client.view().size_limit(number);
+        limit.is_some_and(|limit| limit.evict) && self.job.transfer.selection.buckets.is_empty()
     }
 
     /// Fills a chunk. Also returns the position after it, unless the range has ended.
@@ -284,7 +330,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Names the bucket that could not be read, and the ways to complete the backup.
-    fn unreadable(&self, failure: Failure, bucket: &BucketPolicy) -> Failure {
+    fn explain(&self, failure: Failure, bucket: &BucketPolicy) -> Failure {
         let name = output::readable(bucket.name.as_bytes());
         let level = match self.job.level(bucket) {
             Some(Level::EachQuorum) => {

@@ -5,12 +5,13 @@ use super::{Job, SaveArgs};
 use crate::failure::Failure;
 use crate::output;
 use crate::transfer::backup::base::Base;
+use crate::transfer::backup::complete::Backup;
 use crate::transfer::backup::manifest::{Header, MANIFEST, Manifest, STARTED, seal, unseal};
 use crate::transfer::backup::plan::{self, Plan, Terms};
 use crate::transfer::backup::receipts::{self, FILE_BYTES_MAX, Receipts, is_stale, occupied};
 use crate::transfer::backup::span::Shard;
 use crate::transfer::backup::store::Store;
-use crate::transfer::backup::timestamp;
+use crate::transfer::backup::{damage, timestamp};
 use annulet::Level;
 use annulet::admin::View;
 
@@ -30,14 +31,25 @@ pub(super) enum Opened {
 
 impl Job<'_> {
     /// The base that the flags ask for.
-    pub(super) async fn choose_base(&self, header: &Header) -> Result<Option<Base>, Failure> {
-        match (&self.base, self.args.full_every) {
+    pub(super) async fn choose_base(
+        &self,
+        header: &Header,
+        buckets: &[&str],
+    ) -> Result<Option<Base>, Failure> {
+        match (&self.base, &self.args.full_every) {
             (Some(base), _) => {
                 let named = Base::named(base.clone(), &self.destination, header, self.span());
                 named.await.map(Some)
             }
             (None, Some(every)) => {
-                Base::newest(&self.destination, header, every, self.span()).await
+                Base::newest(
+                    &self.destination,
+                    header,
+                    buckets,
+                    every.length,
+                    self.span(),
+                )
+                .await
             }
             (None, None) => Ok(None),
         }
@@ -48,7 +60,10 @@ impl Job<'_> {
         // A GET first: unlike a HEAD, it brings the reason if S3 refuses it.
         let found = store.read(STARTED, FILE_BYTES_MAX).await?;
         if store.size(MANIFEST).await?.is_some() {
-            return Err(occupied(&store, "already holds a backup"));
+            if !(self.args.verify && has_just_failed(&store, &wanted).await) {
+                return Err(occupied(&store, "already holds a backup"));
+            }
+            return self.replace_corrupt(store, wanted).await;
         }
         let earlier = match found.as_deref().map(unseal::<Header>) {
             None => return begin(store, wanted).await,
@@ -182,6 +197,18 @@ impl Job<'_> {
         })
     }
 
+    async fn replace_corrupt(&self, store: Store, header: Header) -> Result<Run, Failure> {
+        // First, so that the next run recognizes the remains if this one is interrupted.
+        let started = seal(header.version(), &header)?.1;
+        store.write(STARTED, started.into()).await?;
+        store.delete(vec![MANIFEST.into()]).await?;
+        let mut markers = store.children().await?.files;
+        markers.retain(|file| damage::marked(file).is_some());
+        store.delete(markers).await?;
+        self.begin_again(store, header, "has failed verification")
+            .await
+    }
+
     async fn begin_again(&self, store: Store, header: Header, why: &str) -> Result<Run, Failure> {
         self.say(&format!(
             "note: starting again, because the backup in {store} {why}"
@@ -228,6 +255,16 @@ pub(super) fn superseded(store: &Store) -> Failure {
         "another process has started the backup in {store} again"
     ))
     .advise("wait for it, or run the same command again")
+}
+
+/// Whether a backup is corrupt, and so recent that a retry of its job may replace it.
+async fn has_just_failed(store: &Store, wanted: &Header) -> bool {
+    let Ok(backup) = Backup::read(store, |_| true).await else {
+        return false;
+    };
+    backup.contents.header.has_cluster_of(wanted)
+        && !is_stale(backup.contents.finished_at_ms)
+        && damage::is_recorded(&backup).await.unwrap_or(false)
 }
 
 async fn begin(store: Store, header: Header) -> Result<Run, Failure> {
