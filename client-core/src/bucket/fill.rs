@@ -3,13 +3,13 @@
 pub(crate) mod turns;
 
 use super::route::Kind;
-use super::{Bucket, Live, Lock, LockOptions, Read};
+use super::{Bucket, Live, LockOptions, Read};
 use super::{entry, expires_at_ms_of, plain_entry, write_operation};
 use crate::driver::run::run;
 use crate::net::host::Host;
 use crate::options::{Entry, ReadOptions, Ttl, WriteOptions};
 use crate::statistics::add;
-use annulet_coordinator::lww::fill::{FreshAt, Plan, WAIT_MS};
+use annulet_coordinator::lww::fill::{EMPTY_TURNS_MAX, FreshAt, Plan, WAIT_MS};
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
@@ -18,7 +18,8 @@ use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::time::Duration;
-use turns::Turn;
+use tokio::sync::oneshot;
+use turns::{Turn, Waited};
 
 /// How long a client that has died keeps the others from computing.
 const LOCK_TTL: Duration = Duration::from_secs(5);
@@ -45,9 +46,9 @@ impl Bucket {
     /// Reads a key of an `lww` bucket. On a miss, it computes and stores the value.
     ///
     /// Concurrent misses of this client share one computation. If that fails or is cancelled, the
-    /// next caller computes. A put or delete during the computation wins, and later calls do not
-    /// get the outdated value. In an outage, the value is computed and returned. The entry's
-    /// version is empty if it was not stored.
+    /// next caller computes, and after two such turns all that wait. A put or delete during the
+    /// computation wins, and later calls do not get the outdated value. In an outage, the value is
+    /// computed and returned. The entry's version is empty if it was not stored.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -145,11 +146,15 @@ impl Bucket {
         }
         add(&shared.counters.fill_misses, 1);
         let fill = Box::new(Fill {
-            turn: Turn::new(self, &key, options.level),
+            turn: Turn::new(
+                self.client.fills(),
+                (self.name.clone(), key.clone(), options.level),
+            ),
             bucket: self.clone(),
             key,
             options: options.clone(),
             lock: None,
+            lock_holders: Vec::new(),
             stamp: None,
             computed_us: 0,
         });
@@ -200,7 +205,10 @@ pub(crate) struct Fill {
     bucket: Bucket,
     key: Bytes,
     options: FillOptions,
-    lock: Option<Lock>,
+    /// Dropping it releases the lock.
+    lock: Option<oneshot::Sender<()>>,
+    /// The claims of the other clients that have had the lock meanwhile.
+    lock_holders: Vec<Bytes>,
     turn: Turn,
     /// `None`: the value cannot be stored.
     stamp: Option<Stamp>,
@@ -212,17 +220,18 @@ impl Fill {
     async fn prepare(mut self: Box<Self>, called_us: u64, is_reachable: bool) -> Result<Lookup> {
         let wait = self.options.wait.unwrap_or(Duration::from_millis(WAIT_MS));
         let queued_us = self.now_us();
-        // A session must read a stored value itself, to record its version.
-        if let Some((entry, fresh_at)) = self.turn.take(wait).await
-            && fresh_at.serves(called_us)
-            && (self.bucket.session.is_none() || entry.version.is_empty())
-        {
-            return Ok(Lookup::Hit(entry.clone()));
-        }
+        let has_turn = match self.turn.take(wait, called_us).await {
+            // A session must read a stored value itself, to record its version.
+            Waited::Served(entry) if self.bucket.session.is_none() || entry.version.is_empty() => {
+                return Ok(Lookup::Hit(entry));
+            }
+            Waited::Served(_) | Waited::Released => false,
+            Waited::Turn => true,
+        };
         let mut should_read = is_reachable;
         while should_read {
-            let is_patient = Duration::from_micros(self.now_us() - queued_us) < wait;
-            should_read = is_patient && self.is_locked_elsewhere().await;
+            let is_patient = has_turn && Duration::from_micros(self.now_us() - queued_us) < wait;
+            should_read = is_patient && self.should_await_lock(wait).await;
             let fresh_at = FreshAt(self.now_us());
             let Some(read) = self.bucket.unless_outage(self.read().await)? else {
                 break;
@@ -241,8 +250,9 @@ impl Fill {
         Ok(Lookup::Miss(self))
     }
 
-    /// Tries to take the lock. It only saves work, so no error ends the call.
-    async fn is_locked_elsewhere(&mut self) -> bool {
+    /// Tries to take the lock, and returns whether to wait for its holder instead. The lock only
+    /// saves work, so no error ends the call.
+    async fn should_await_lock(&mut self, wait: Duration) -> bool {
         let Some(locks) = &self.options.locks else {
             return false;
         };
@@ -251,11 +261,25 @@ impl Fill {
         let timeout = Some(LOCK_POLL);
         let locks = client.bucket(locks);
         match locks
-            .lock_with(name, LOCK_TTL, &LockOptions { timeout })
+            .lock_with(&name, LOCK_TTL, &LockOptions { timeout })
             .await
         {
-            Ok(lock) => self.lock = Some(lock),
-            Err(error) if error.kind() == ErrorKind::Conflict => return true,
+            Ok(lock) => {
+                let (held, released) = oneshot::channel();
+                self.lock = Some(held);
+                // A computation that hangs must not keep the lock for ever.
+                client.shared().runtime.spawn(async move {
+                    drop(tokio::time::timeout(wait, released).await);
+                    drop(lock);
+                });
+            }
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                let found = locks.get_bytes(name.into(), &ReadOptions::default()).await;
+                let claim = found.ok().flatten().map(|entry| entry.value);
+                let is_new = |claim: &Bytes| !self.lock_holders.contains(claim);
+                self.lock_holders.extend(claim.filter(is_new));
+                return self.lock_holders.len() <= EMPTY_TURNS_MAX.into();
+            }
             Err(error) => self.bucket.warn_of_fill("computing without a lock", &error),
         }
         false
@@ -296,6 +320,12 @@ impl Fill {
         let mut written = None;
         if let Some(stamp) = self.stamp {
             let result = self.bucket.counted_write(self.write(stamp, &value).await);
+            if !result
+                .as_ref()
+                .is_ok_and(|(done, _)| done.superseded.is_none())
+            {
+                self.warn_if_too_slow(stamp);
+            }
             written = self.bucket.unless_outage(result)?;
         }
         let (done, expires_at_ms) = written.unzip();
@@ -310,6 +340,27 @@ impl Fill {
         let fresh_at = FreshAt::of_fill(self.computed_us, written_us, done.as_ref());
         self.turn.share(&entry, fresh_at);
         Ok(entry)
+    }
+
+    /// Replicas refuse a write that is older than seven eighths of the grace period.
+    fn warn_if_too_slow(&self, stamp: Stamp) {
+        let Bucket { client, name, .. } = &self.bucket;
+        let view = client.view();
+        let Some(grace_ms) = view.bucket_named(name).map(|one| view.grace_ms(one.number)) else {
+            return;
+        };
+        let age_ms = self.bucket.now_ms().saturating_sub(stamp.millis());
+        let now_ms = client.shared().clock.mono_ms();
+        if age_ms >= grace_ms - grace_ms / 8 && client.fills().may_warn(now_ms) {
+            let took_s = (self.now_us() - self.computed_us).div_ceil(1_000_000);
+            let (grace_s, needed_s) = (grace_ms / 1000, 2 * age_ms.div_ceil(1000));
+            tracing::warn!(
+                bucket = %name,
+                "a computed value is not cached, because it took {took_s} s, too long for the \
+                 bucket's grace period of {grace_s} s: raise it, as with `annulet bucket set \
+                 {name} --grace {needed_s}s`"
+            );
+        }
     }
 
     /// Also returns the expiry time.

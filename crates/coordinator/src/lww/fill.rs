@@ -13,6 +13,9 @@ use annulet_protocol::timestamp::Stamp;
 
 /// How long a call waits for another's computation by default, before it computes the value too.
 pub const WAIT_MS: u64 = 10_000;
+/// After this many turns in a row have ended without a value, their waiters compute for themselves.
+/// One is not enough, because a single cancelled request must not cause a stampede.
+pub const EMPTY_TURNS_MAX: u8 = 2;
 /// The longest pause before a computation.
 const PAUSE_MS_MAX: u64 = 4 * CLOSE_MS;
 
@@ -38,7 +41,7 @@ impl Plan {
 }
 
 /// A monotonic time: a value reflects every write that was acknowledged before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FreshAt(pub u64);
 
 impl FreshAt {
