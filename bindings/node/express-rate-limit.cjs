@@ -2,6 +2,7 @@
 'use strict'
 // A store for express-rate-limit. express-rate-limit.d.ts documents it.
 
+const { Floods } = require('./floods.cjs')
 const { flag } = require('./given.cjs')
 const { Connection, OutageLog, asObject, refuseSiblings } = require('./store.cjs')
 const { INCREMENT, prefixOf, storedKey } = require('./store.cjs')
@@ -15,6 +16,8 @@ class RateLimitStore {
   #connection
   #log
   #windowMs = WINDOW_MS_DEFAULT
+  #limit = Infinity
+  #floods = new Floods()
 
   /** @param {import('./express-rate-limit.js').RateLimitStoreOptions} [options] */
   constructor(options = {}) {
@@ -25,9 +28,11 @@ class RateLimitStore {
     this.prefix = prefixOf('rate-limit', namespace)
   }
 
-  /** @param {{ windowMs: number }} options */
-  init({ windowMs }) {
+  /** @param {{ windowMs: number, limit?: unknown }} options */
+  init({ windowMs, limit }) {
     this.#windowMs = windowMs
+    // A function can give each request another limit.
+    this.#limit = typeof limit === 'number' ? limit : Infinity
   }
 
   /** @param {string} key */
@@ -38,25 +43,30 @@ class RateLimitStore {
 
   /** @param {string} key */
   increment(key) {
-    return this[INCREMENT](key, this.#windowMs)
+    return this[INCREMENT](key, this.#windowMs, this.#limit)
   }
 
   /**
    * @param {string} key
    * @param {number} windowMs
+   * @param {number} limit
    */
-  async [INCREMENT](key, windowMs) {
+  async [INCREMENT](key, windowMs, limit) {
     const { bucket, mode } = await this.#connection.open()
+    const known = this.#floods.count(this.#name(key), limit)
+    if (known) return info(known.value, known.expiresAtMs)
     const { value, expiresAtMs } =
       mode === 'strong'
         ? await bucket.incrementDetailed(this.#key(key), 1, { ttlMs: windowMs })
         : await this.#addApproximately(bucket, key, 1, windowMs)
+    this.#floods.record(this.#name(key), limit, { value: Number(value), expiresAtMs })
     // A decrement that arrives after a reset can take the count below zero.
     return info(Math.max(1, Number(value)), expiresAtMs)
   }
 
   /** @param {string} key */
   async decrement(key) {
+    if (this.#floods.refund(this.#name(key))) return
     try {
       const { bucket, mode } = await this.#connection.open()
       if (mode === 'strong') await bucket.increment(this.#key(key), -1, { mustExist: true })
@@ -71,10 +81,12 @@ class RateLimitStore {
 
   /** @param {string} key */
   async resetKey(key) {
+    this.#floods.forget(this.#name(key))
     await (await this.#connection.bucket()).delete(this.#key(key))
   }
 
   async resetAll() {
+    this.#floods.forget()
     await (await this.#connection.bucket()).deletePrefix(this.prefix)
   }
 
@@ -85,6 +97,15 @@ class RateLimitStore {
   /** @param {string} key */
   #key(key) {
     return storedKey(this.prefix, key)
+  }
+
+  /**
+   * A key of bounded length, as text.
+   *
+   * @param {string} key
+   */
+  #name(key) {
+    return String(this.#key(key))
   }
 
   /**

@@ -14,6 +14,8 @@ const { asObject, storedKey } = require('./store.cjs')
 /** @typedef {Result & { contents: string, user: string | undefined }} Seen */
 
 const RENEW_EVERY_MS = 60_000
+const PRIVATE = /(^|,)\s*(private|no-store)\s*(,|$)/i
+const CACHEABLE = /(^|,)\s*(public|(s-maxage|max-age)="?0*[1-9])/i
 /**
  * The plugin copies the enumerable fields of what the store has loaded, and nothing else links a
  * save to that load. This field holds an empty object, which JSON omits.
@@ -51,8 +53,10 @@ function sessionPlugin(fastifySession, options = {}) {
     if (given.store) throw new TypeError('sessionPlugin has its own store: remove `store`')
     const settings = settingsOf(rolling ? options : { ...options, renewEveryMs: 0 })
     app.addHook('onClose', () => settings.connection.close())
-    app.addHook('onSend', async (/** @type {any} */ request) => {
-      if (!needsSave(request, rolling, settings)) return
+    app.addHook('onSend', async (/** @type {any} */ request, /** @type {any} */ reply) => {
+      const caching = header(reply, 'cache-control')
+      const isPublic = CACHEABLE.test(caching) && !PRIVATE.test(caching)
+      if (!needsSave(request, isPublic ? false : rolling, settings)) return
       try {
         await request.session.save()
       } catch (error) {
@@ -63,8 +67,29 @@ function sessionPlugin(fastifySession, options = {}) {
     })
     const own = { store: storeOf(settings), rolling: false }
     await app.register(fastifySession, { saveUninitialized: false, ...given, ...own })
+    app.addHook('onSend', async (/** @type {any} */ _request, /** @type {any} */ reply) =>
+      keepCookiePrivate(reply, given.cookieName ?? 'sessionId'),
+    )
   }
   return Object.assign(annuletSession, { [Symbol.for('skip-override')]: true })
+}
+
+/**
+ * Some shared caches pass a response's cookie on to other visitors.
+ *
+ * @param {any} reply
+ * @param {string} name
+ */
+function keepCookiePrivate(reply, name) {
+  const caching = header(reply, 'cache-control')
+  if (!header(reply, 'set-cookie').includes(`${name}=`) || PRIVATE.test(caching)) return
+  const kept = caching.split(/\s*,\s*/).filter((part) => !/^(public$|s-maxage|$)/i.test(part))
+  reply.header('cache-control', ['private', ...kept].join(', '))
+}
+
+/** @type {(reply: any, name: string) => string} */
+function header(reply, name) {
+  return String(reply.getHeader(name) ?? '')
 }
 
 /** @param {SessionStoreOptions} [options] */

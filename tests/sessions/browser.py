@@ -19,6 +19,7 @@ class Browser:
     def __init__(self, cookie=""):
         self.cookie = cookie
         self.cookie_expires = None
+        self.last_headers = None
 
     def request(self, port, path, form=None):
         """Returns the status and the body. With a form it is a POST."""
@@ -27,12 +28,13 @@ class Browser:
             body = None if form is None else json.dumps(form)
             connection.request("POST" if body else "GET", path, body, headers)
             response = connection.getresponse()
+            self.last_headers = response.headers
             for header in response.headers.get_all("Set-Cookie", []):
                 self._take(*header.split("; "))
             return response.status, response.read().decode()
 
-    def attempt(self, port, *steps):
-        return self.request(port, "/?" + urlencode({"steps": json.dumps(steps)}))
+    def attempt(self, port, *steps, **query):
+        return self.request(port, "/?" + urlencode({"steps": json.dumps(steps), **query}))
 
     def visit(self, port, *steps):
         """Returns the session after the steps."""

@@ -1,6 +1,7 @@
 """The site of the scenarios in each Python framework: sites.py FRAMEWORK URL LIFETIME INTERVAL.
 
 `/?steps=JSON` runs steps on the session and returns it, and `/about` does not use it.
+With `&cache=TEXT`, the response has that `Cache-Control`.
 `bindings/node/test/adapters/scenario-site.mjs` is the same site for Node.
 """
 
@@ -22,12 +23,18 @@ def run(session, steps, renew_id, end):
         elif step == "login":
             session["user"] = argument
             renew_id()
+        elif step == "replace":
+            end(argument)
         elif step == "logout":
             end()
         else:
             with socket.create_connection(("127.0.0.1", argument)) as gate:
                 gate.recv(1)
     return {field: session[field] for field in FIELDS if field in session}
+
+
+def caching(query):
+    return {"Cache-Control": query["cache"]} if "cache" in query else {}
 
 
 def django_site():
@@ -69,7 +76,8 @@ def flask_site():
     @app.get("/")
     def page():
         regenerate = app.session_interface.regenerate
-        return run(session, request.args["steps"], lambda: regenerate(session), session.clear)
+        shown = run(session, request.args["steps"], lambda: regenerate(session), session.clear)
+        return shown, caching(request.args)
 
     return app
 
@@ -81,8 +89,12 @@ def asgi_site():
     from starlette.responses import JSONResponse
 
     async def page(request: Request):
-        session, steps = request.session, request.query_params["steps"]
-        return JSONResponse(await asyncio.to_thread(run, session, steps, list, session.clear))
+        def end(replacement=None):
+            return session.clear() if replacement is None else request.scope.update(replacement)
+
+        session, query = request.session, request.query_params
+        shown = await asyncio.to_thread(run, session, query["steps"], list, end)
+        return JSONResponse(shown, headers=caching(query))
 
     app = FastAPI() if FRAMEWORK == "fastapi" else Starlette()
     app.add_middleware(SessionMiddleware, url=URL, ttl=LIFETIME, renew_every=INTERVAL)

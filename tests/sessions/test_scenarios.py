@@ -158,6 +158,35 @@ def test_parallel_requests_renew_a_session_once(site, framework, bucket):
     assert (expiry > began + LIFETIME) == (framework not in NOT_RENEWING)
 
 
+def test_no_public_response_carries_the_cookie(site, framework, bucket):
+    if framework not in ("flask", "fastapi", "starlette", "fastify"):
+        pytest.skip("the framework sets the cookie")
+    browser, public = Browser(), "public, max-age=60, s-maxage=600"
+    for steps in ([("login", "Ada")], [BUY]):
+        assert browser.attempt(site(), *steps, cache=public)[0] == 200
+        assert browser.last_headers["Set-Cookie"]
+        assert browser.last_headers["Cache-Control"] == "private, max-age=60"
+    (key,) = bucket.scan()
+    bucket.touch(key, ttl=LIFETIME / 2)
+    expiry = bucket.get(key).expires_at
+    assert browser.attempt(site(), cache=public)[0] == 200
+    headers = browser.last_headers
+    assert (headers["Set-Cookie"], headers["Cache-Control"]) == (None, public)
+    # The cookie would otherwise expire before the key.
+    assert bucket.get(key).expires_at == expiry
+    browser.visit(site())
+    assert browser.last_headers["Set-Cookie"]
+
+
+def test_replacing_the_session_object_logs_out(site, framework):
+    if framework not in ("fastapi", "starlette"):
+        pytest.skip("the framework owns the session object")
+    browser = logged_in(site())
+    stolen = Browser(browser.cookie)
+    browser.visit(site(), ("replace", {"session": {}}))
+    assert browser.visit(site()) == stolen.visit(site()) == {}
+
+
 def test_an_idle_session_ends(site, bucket):
     browser = Browser()
     browser.visit(site(lifetime=2), BUY)

@@ -1,4 +1,4 @@
-"""`get_or_compute` under concurrency, and the decorator and Django backend that use it."""
+"""`get_or_compute` under concurrency, and the Django backend that uses it."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
+from functools import partial
 from itertools import count
+from threading import Event
 from typing import Any
 
 import annulet
 import annulet.sync
 import pytest
-from annulet.caching import invalidate, memoize
 from annulet.django import AnnuletCache
 from servers import stopped
 from test_processes import PATIENCE
@@ -92,6 +92,40 @@ def test_a_waiter_computes_again(pages: annulet.sync.Bucket, end: str) -> None:
     asyncio.run(asyncio.wait_for(main(), PATIENCE))
 
 
+@pytest.mark.parametrize(("locks", "clients"), [(None, 1), ("strong", 1), ("strong", 10)])
+def test_failures_do_not_run_one_after_another(locks: str | None, clients: int) -> None:
+    """The fifth computation ends only once every caller has begun its own."""
+    key, numbers, all_began = uuid.uuid4().hex, count(1), Event()
+
+    def fail() -> str:
+        number = next(numbers)
+        if number == 10:
+            all_began.set()
+        await_misses(connected, 10)
+        # Other clients notice a turn only if it outlasts their poll of the lock.
+        all_began.wait(0.5 if number < 5 else PATIENCE)
+        raise LookupError(number < 5 or all_began.is_set())
+
+    def call(client: annulet.sync.Client) -> Any:
+        with pytest.raises(LookupError) as raised:
+            client.bucket("filled").get_or_compute(key, fail, locks=locks, wait=math.inf)
+        return raised.value.args[0]
+
+    with ExitStack() as stack, ThreadPoolExecutor(10) as pool:
+        connected = [stack.enter_context(annulet.sync.connect(URL)) for _ in range(clients)]
+        assert all(pool.map(call, connected * (10 // clients)))
+
+
+def test_a_hung_computation_gives_up_its_lock(pages: annulet.sync.Bucket) -> None:
+    def hang() -> bytes:
+        with annulet.sync.connect(URL) as other:
+            call = partial(other.bucket("filled").get_or_compute, locks="strong", wait=math.inf)
+            return pool.submit(call, "hung", lambda: "other").result(PATIENCE).value
+
+    with ThreadPoolExecutor(1) as pool:
+        assert pages.get_or_compute("hung", hang, locks="strong", wait=0.2).value == b"other"
+
+
 def test_recursion_does_not_wait_for_itself(pages: annulet.sync.Bucket) -> None:
     def nested(depth: int) -> bytes:
         compute = (lambda: nested(depth - 1) + b"+") if depth else bytes
@@ -131,28 +165,3 @@ def test_a_delete_beats_djangos_get_or_set() -> None:
     assert cache.get_or_set("django", overtaken) == "old"
     assert asyncio.run(cache.aget_or_set("django", overtaken)) == "old"
     assert cache.get_or_set("django", "new") == cache.get("django") == "new"
-
-
-@dataclass
-class Page:
-    number: int
-
-
-def test_memoize_keeps_types_and_separates_arguments(pages: annulet.sync.Bucket) -> None:
-    numbers = count()
-
-    @memoize(URL, "page:{a}:{b}", ttl=600)
-    def blocking(a: str, b: str = "y:z") -> list[Page]:
-        return [Page(next(numbers))]
-
-    @memoize(pages, "page:{a}:{b}")
-    async def awaitable(a: str, b: str) -> list[Page]:
-        return [Page(next(numbers))]
-
-    assert blocking("x") == blocking(b="y:z", a="x") == [Page(0)]
-    assert asyncio.run(awaitable("x:y", "z")) == blocking("x:y", "z") == [Page(1)]
-    invalidate(blocking, "x")
-    asyncio.run(invalidate(awaitable, "x:y", "z"))
-    assert blocking("x") + blocking("x:y", "z") == [Page(2), Page(3)]
-    with pytest.raises(ValueError, match="not a parameter"):
-        memoize(URL, "{c}")(blocking)

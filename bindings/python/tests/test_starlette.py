@@ -4,6 +4,7 @@ import asyncio
 import copy
 import json
 import socket
+import time
 import uuid
 from collections.abc import Iterator
 from typing import Any
@@ -108,6 +109,45 @@ def test_a_wrong_session_option_is_named(option: dict[str, Any]) -> None:
         SessionMiddleware(FastAPI(), URL, **option)
 
 
+def test_a_wrong_option_fails_the_start_of_the_server() -> None:
+    sent: list[Any] = []
+
+    async def start(app: FastAPI) -> None:
+        async def send(message: Any) -> None:
+            sent.append(message)
+
+        await app({"type": "lifespan"}, lambda: asyncio.sleep(0, {"type": "startup"}), send)
+
+    with pytest.raises(TypeError, match="`ttl`"):
+        asyncio.run(start(session_site(max_age=60)))
+    assert [message["type"] for message in sent] == ["lifespan.startup.failed"]
+
+
+class PlainSessionMiddleware:
+    """Like that of Starlette 0.46."""
+
+    def __init__(self, app: Any) -> None:
+        self.app = app
+
+    async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
+        scope["session"] = {}
+        await self.app(scope, receive, send)
+
+
+@pytest.mark.parametrize("is_annulet", [False, True])
+def test_an_inner_session_middleware_logs_no_one_out(is_annulet: bool) -> None:
+    site, admin = session_site(), FastAPI()
+    if is_annulet:
+        admin.add_middleware(SessionMiddleware, url=URL, session_cookie="admin")
+    else:
+        admin.add_middleware(PlainSessionMiddleware)
+    admin.get("/")(lambda: "ok")
+    site.mount("/admin", admin)
+    cookie = get(site, "/add/cart")[1]["set-cookie"]
+    assert get(site, "/admin/", cookie)[0] == 200
+    assert json.loads(get(site, "/", cookie)[2]) == {"cart": ["é"]}
+
+
 def limited_site(url: str = URL, **options: Any) -> FastAPI:
     limit = RateLimit(url, limit=10, window=3600, key_prefix=uuid.uuid4().hex, **options)
     app = FastAPI(dependencies=[Depends(limit)])
@@ -124,6 +164,25 @@ def test_a_burst_gets_exactly_the_limit_and_is_told_when_to_retry() -> None:
     assert sorted(sent[0]["status"] for sent in asyncio.run(burst())) == [200] * 10 + [429] * 30
     assert 3000 < int(get(app, "/")[1]["retry-after"]) < 3610
     assert get(app, "/", client=("x" * 5000, 1))[0] == 200
+
+
+@pytest.mark.parametrize(("host", "admitted"), [("2001:db8::{}", 10), ("::ffff:192.0.2.{}", 12)])
+def test_an_ipv6_network_is_one_client(host: str, admitted: int) -> None:
+    app = limited_site()
+    statuses = [get(app, "/", client=(host.format(number), 1))[0] for number in range(12)]
+    assert statuses.count(200) == admitted
+
+
+def test_a_flood_causes_few_writes_and_sees_a_reset_by_another_process() -> None:
+    app, began = limited_site(), time.monotonic()
+    assert [get(app, "/", client=("flood", 1))[0] for _ in range(60)].count(200) == 10
+    with annulet.sync.connect(URL) as client:
+        bucket = client.bucket("strong")
+        (key,) = (key for key in bucket.scan(prefix="starlette-limit/") if key.endswith(b"flood"))
+        assert bucket.increment(key, 0) <= 12 + time.monotonic() - began
+        bucket.delete(key)
+    while get(app, "/", client=("flood", 1))[0] != 200:
+        assert time.monotonic() < began + 60
 
 
 def test_a_limit_refuses_in_an_outage_unless_told_otherwise(unreachable: str) -> None:

@@ -275,3 +275,13 @@ test("the manual's adapter examples run", async () => {
     assert.deepEqual({ ...printed }, { stdout: 'ok\n', stderr: '' })
   }
 })
+
+test('refunds of requests that were refused without a write admit no further one', async () => {
+  const store = new RateLimitStore({ client, bucket: 'strong', namespace: 'flood' })
+  store.init({ windowMs: HOUR_MS, limit: 2 })
+  for (let count = 0; count < 10; count += 1) await store.increment('k')
+  for (let count = 0; count < 8; count += 1) await store.decrement('k')
+  assert.equal((await store.get('k')).totalHits, 2)
+  await store.decrement('k')
+  assert.equal((await store.increment('k')).totalHits, 2)
+})

@@ -59,6 +59,9 @@ test('logins and an exact rate limit survive killed servers', { timeout: 600_000
       while (sent < LIMIT - 5 * VISITORS) await greet(visit, index)
     }),
   )
+  const web = client.bucket('web')
+  const counted = async () => Number((await web.get('rate-limit::127.0.0.1')).text())
+  assert.equal(await counted(), sent)
   // The limit itself is reached as a server dies.
   await Promise.all([
     servers[0].stop('SIGKILL'),
@@ -67,6 +70,6 @@ test('logins and an exact rate limit survive killed servers', { timeout: 600_000
     }),
   ])
   assert.equal(allowed, LIMIT)
-  const counter = await client.bucket('web').get('rate-limit::127.0.0.1')
-  assert.equal(Number(counter.text()), sent)
+  // Most requests over the limit are not written.
+  assert.ok(LIMIT < (await counted()) && (await counted()) <= sent)
 })

@@ -52,7 +52,10 @@ async function fastifySite() {
       const store = sessionStore(options)
       pages.register(session, { ...settings, store, saveUninitialized: false })
     }
-    pages.get('/', run)
+    pages.get('/', (request, reply) => {
+      if (request.query.cache) reply.header('cache-control', request.query.cache)
+      return run(request)
+    })
   })
   await app.listen({ port: 0, host: '127.0.0.1' })
   return app.server

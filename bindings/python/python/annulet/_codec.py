@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from ._errors import InvalidInput
-from ._models import from_plain, to_plain
+from ._models import Reader, to_plain
 
 _ENCODER = json.JSONEncoder(
     ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=to_plain
@@ -31,13 +31,13 @@ def decode_text(value: bytes | None) -> str:
         raise InvalidInput(f"the value is not UTF-8 text: {error}") from error
 
 
-def decode_json(value: bytes | None, model: Any = None) -> Any:
+def decode_json(value: bytes | None, model: Any = None, reader: Reader | None = None) -> Any:
     text = decode_text(value)
     try:
         plain = json.loads(text)
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"the value is not JSON: {error}") from error
     try:
-        return plain if model is None else from_plain(model, plain, "value")
+        return plain if model is None else (reader or Reader()).read(model, plain)
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"the value does not match its model: {error}") from error

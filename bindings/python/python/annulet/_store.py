@@ -61,6 +61,17 @@ def finish(operation: Coroutine[Any, Any, _T]) -> _T:
     raise RuntimeError("an operation of a blocking store was suspended")
 
 
+def stored_key(prefix: bytes, key: str) -> bytes:
+    """A key that the client accepts. One that would be too long, or empty, ends in its hash."""
+    # A visitor can send a lone surrogate, for example in JSON.
+    encoded = key.encode("utf-8", "surrogatepass")
+    if not 0 < len(prefix) + len(encoded) <= _KEY_BYTES_MAX:
+        digest = sha256(encoded).hexdigest().encode()
+        # UTF-8 has no byte 0xff, so no short key can equal a hashed one.
+        encoded = encoded[:_KEY_BYTES_KEPT] + b"\xff" + digest
+    return prefix + encoded
+
+
 class _Superseded(Exception):
     """Ends an update without a write."""
 
@@ -303,13 +314,7 @@ class Store:
         return _checked(await call(items, **options))
 
     def _key(self, key: str) -> bytes:
-        # A visitor can send a lone surrogate, for example in JSON.
-        encoded = key.encode("utf-8", "surrogatepass")
-        if len(self._prefix) + len(encoded) > _KEY_BYTES_MAX:
-            digest = sha256(encoded).hexdigest().encode()
-            # UTF-8 has no byte 0xff, so no short key can equal a hashed one.
-            encoded = encoded[:_KEY_BYTES_KEPT] + b"\xff" + digest
-        return self._prefix + encoded
+        return stored_key(self._prefix, key)
 
     def _bucket(self, near: NearCache | None = None) -> Bucket:
         return self._connection.bucket(self._blocking, near)

@@ -8,23 +8,24 @@ await invalidate(load_user, 7)
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, wraps
 from inspect import iscoroutinefunction, signature
-from string import Formatter
-from typing import Any, ParamSpec, TypeVar, cast, get_type_hints
-from urllib.parse import quote
+from typing import Any, TypeVar, cast, get_type_hints
 
-from . import Bucket, sync
-from ._codec import encode_json
-from ._store import _Connection
+from . import Bucket, Entry, Error, InvalidInput, sync
+from ._keys import KeyTemplate, NoKey
+from ._lenient import LOG
+from ._round_trip import Lossy, encode_checked
+from ._store import BlockingBucket, _Connection, finish
 
 __all__ = ["invalidate", "memoize"]
 
 _F = TypeVar("_F", bound=Callable[..., Any])
-_P = ParamSpec("_P")
+# How many different reasons are logged for one function.
+_REASONS_MAX = 16
 
 
 def memoize(
@@ -40,26 +41,20 @@ def memoize(
     - `bucket`: a handle, or a URL, with which each process connects on first use.
     - `key`: a format string over the function's parameters. Their values are percent-encoded.
 
-    The result is stored as by `put_json`, and is read as the function's return annotation.
+    The result is stored as by `put_json`, and is read as the function's return annotation. If
+    it would not come back equal, or the key cannot identify an argument, the call is not cached,
+    and the log says why.
     """
     options: dict[str, Any] = {"ttl": ttl, "locks": locks, "wait": wait}
 
     def decorate(function: _F) -> _F:
-        cache = _Cache(bucket, key, function)
+        cache = _Cache(bucket, key, function, options)
 
         def blocking(*args: Any, **kwargs: Any) -> Any:
-            def compute() -> str:
-                return encode_json(function(*args, **kwargs))
-
-            entry = cache.bucket().get_or_compute(cache.key(args, kwargs), compute, **options)
-            return entry.json(cache.model)
+            return finish(cache.call(args, kwargs))
 
         async def awaitable(*args: Any, **kwargs: Any) -> Any:
-            async def compute() -> str:
-                return encode_json(await function(*args, **kwargs))
-
-            entry = await cache.bucket().get_or_compute(cache.key(args, kwargs), compute, **options)
-            return entry.json(cache.model)
+            return await cache.call(args, kwargs)
 
         wrapper = wraps(function)(awaitable if cache.is_async else blocking)
         vars(wrapper)["_annulet_cache"] = cache
@@ -68,27 +63,35 @@ def memoize(
     return decorate
 
 
-def invalidate(function: Callable[_P, Any], /, *args: _P.args, **kwargs: _P.kwargs) -> Any:
-    """Deletes a memoized function's result for these arguments. Await it if that is async."""
+def invalidate(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Deletes a memoized function's result for these arguments. Await it if that is async.
+
+    Only the arguments that the key names are needed.
+    """
     cache: _Cache | None = getattr(function, "_annulet_cache", None)
     if cache is None:
         raise TypeError("invalidate takes a function that memoize has decorated")
     bound = [function.__self__] if hasattr(function, "__self__") else []
-    return cache.bucket().delete(cache.key((*bound, *args), kwargs))
+    try:
+        key = cache.template.key((*bound, *args), kwargs, is_call=False)
+    except NoKey:
+        return _nothing() if cache.is_async else None
+    return cache.bucket(Bucket if cache.is_async else sync.Bucket).delete(key)
 
 
-class _KeyFormatter(Formatter):
-    """Escapes arguments, so that a `:` in one cannot make the key of another call."""
-
-    def format_field(self, value: Any, format_spec: str) -> str:
-        return quote(format(value, format_spec), safe="", errors="surrogatepass")
+async def _nothing() -> None:
+    pass
 
 
 class _Cache:
-    """Where the results of one function are stored."""
+    """The results of one function. The coroutines of a blocking function never suspend."""
 
     def __init__(
-        self, bucket: str | Bucket | sync.Bucket, template: str, function: Callable[..., Any]
+        self,
+        bucket: str | Bucket | sync.Bucket,
+        template: str,
+        function: Callable[..., Any],
+        options: dict[str, Any],
     ) -> None:
         self.is_async = iscoroutinefunction(function)
         self._source: Any = bucket
@@ -96,22 +99,77 @@ class _Cache:
             self._source = _Connection.shared(
                 {"circuit_breaker": True, "url": bucket, "lazy": True}
             )
-        self._template = template
         self._function = function
         self._signature = signature(function)
-        for _, field, _, _ in Formatter().parse(template):
-            if field is not None and re.split(r"[.\[]", field)[0] not in self._signature.parameters:
-                raise ValueError(f"the key names {{{field}}}, which is not a parameter")
+        self.template = KeyTemplate(template, self._signature)
+        self._options = options
+        self._logged: set[str] = set()
+        # The last result could not be stored, so waiting for the next is probably no use.
+        self._was_lossy = False
 
-    def bucket(self) -> Any:
+    def bucket(self, kind: type) -> Any:
         source = self._source
         handle: Any = source.bucket(False) if isinstance(source, _Connection) else source
-        return (Bucket if self.is_async else sync.Bucket)(handle._native, handle.name)
+        return kind(handle._native, handle.name)
 
-    def key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        bound = self._signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        return _KeyFormatter().vformat(self._template, (), bound.arguments)
+    async def call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        key = self._key(args, kwargs)
+        bucket = self.bucket(Bucket if self.is_async else BlockingBucket)
+        # While two releases run, the second attempt can find an entry of the other one again.
+        for may_delete in (True, False) if key else ():
+            own: list[Any] = []
+            entry = await self._fill(bucket, key, lambda: self._function(*args, **kwargs), own)
+            if entry is None:
+                return own[0]
+            try:
+                return entry.json(self.model)
+            except Exception as error:
+                self._log(f"its entry does not match its annotation ({type(error).__name__})")
+            if may_delete:
+                # A put could undo an invalidation.
+                with suppress(Error):
+                    await bucket.delete(key)
+        result = self._function(*args, **kwargs)
+        return await result if self.is_async else result
+
+    def _key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+        """Empty if the call cannot be cached."""
+        try:
+            return self.template.key(args, kwargs, is_call=True)
+        except NoKey as error:
+            self._log(str(error))
+            return b""
+
+    async def _fill(
+        self, bucket: Any, key: bytes, call: Callable[[], Any], own: list[Any]
+    ) -> Entry | None:
+        """Adds a computed result to `own`. Returns `None` if that cannot be stored."""
+
+        def encode(result: Any) -> str:
+            own.append(result)
+            return encode_checked(result, lambda: self.model)
+
+        async def awaitable() -> str:
+            return encode(await call())
+
+        compute = awaitable if self.is_async else lambda: encode(call())
+        options = {**self._options, "wait": 0} if self._was_lossy else self._options
+        try:
+            entry: Entry = await bucket.get_or_compute(key, compute, **options)
+        except (Lossy, InvalidInput) as error:
+            if not own:
+                raise
+            self._was_lossy = True
+            self._log(str(error) if isinstance(error, Lossy) else error.message)
+            return None
+        self._was_lossy &= not own
+        return entry
+
+    def _log(self, why: str) -> None:
+        if why not in self._logged and len(self._logged) < _REASONS_MAX:
+            self._logged.add(why)
+            name = getattr(self._function, "__qualname__", type(self._function).__name__)
+            LOG.warning("a call of %s is not served from the cache: %s", name, why)
 
     @cached_property
     def model(self) -> Any:

@@ -20,6 +20,7 @@ from flask.sessions import SessionMixin
 from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[import-untyped]
 
 from . import Entry, Error
+from ._cookies import is_public, made_private
 from ._lifetime import Lifetime, seconds
 from ._store import finish
 from ._turns import turn
@@ -75,10 +76,25 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
+        cache_control = ", ".join(response.headers.getlist("Cache-Control"))
+        if isinstance(session, _Unreadable):
+            return
+        cookies = len(response.headers.getlist("Set-Cookie"))
+        if is_public(cache_control) and self._is_unchanged(session):
+            if session.accessed:
+                response.vary.add("Cookie")
+            return
         # A session that may be deleted sets no cookie, which could replace that of a new login.
         with suppress(_NotSaved):
-            if not isinstance(session, _Unreadable):
-                super().save_session(app, session, response)
+            super().save_session(app, session, response)
+        if len(response.headers.getlist("Set-Cookie")) > cookies:
+            response.headers["Cache-Control"] = made_private(cache_control)
+
+    def _is_unchanged(self, session: Any) -> bool:
+        loaded: _Loaded = getattr(session, "_loaded", _Loaded())
+        # The request's own save, as in `regenerate`, leaves no entry.
+        is_same = loaded.entry is not None and session.sid == loaded.sid
+        return is_same and self._dumps(session) == loaded.unchanged
 
     def get_expiration_time(self, app: Flask, session: SessionMixin) -> datetime | None:
         expires: datetime | None = super().get_expiration_time(app, session)

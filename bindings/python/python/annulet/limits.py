@@ -5,6 +5,8 @@ Importing this module registers the URL schemes `annulet://` and `async+annulet:
 
 from __future__ import annotations
 
+import math
+import re
 import time
 from typing import Any
 
@@ -12,6 +14,7 @@ from limits import aio, storage
 from limits.errors import ConfigurationError
 
 from . import Entry, Error
+from ._floods import Counters
 from ._store import Framework, Store, finish
 
 __all__ = ["AnnuletStorage", "AsyncAnnuletStorage"]
@@ -19,6 +22,8 @@ __all__ = ["AnnuletStorage", "AsyncAnnuletStorage"]
 _LIMITS = Framework("limits", ConfigurationError, "the storage option approximate=True")
 # The key that a health check reads.
 _PROBE = "check"
+# A storage is not told the limit, but each key ends with it and its window.
+_LIMIT = re.compile(r"/(\d+)/\d+/(?:second|minute|hour|day|month|year)$")
 
 
 class AnnuletStorage(storage.Storage):
@@ -38,13 +43,14 @@ class AnnuletStorage(storage.Storage):
     ) -> None:
         super().__init__(uri, wrap_exceptions)
         self._store = Store(_LIMITS, uri, key_prefix, options, blocking=True)
+        self._counters = Counters(self._store)
 
     @property
     def base_exceptions(self) -> type[Exception]:
         return Error
 
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        return finish(self._store.increment(key, amount, expiry))
+        return finish(self._counters.add(key, amount, _limit(key), expiry)).value
 
     def get(self, key: str) -> int:
         return _count(finish(self._store.get(key)))
@@ -56,9 +62,11 @@ class AnnuletStorage(storage.Storage):
         return finish(_is_healthy(self._store))
 
     def reset(self) -> int:
+        self._counters.forget()
         return finish(self._store.clear()) or 0
 
     def clear(self, key: str) -> None:
+        self._counters.forget(key)
         finish(self._store.remove(key))
 
 
@@ -77,13 +85,14 @@ class AsyncAnnuletStorage(aio.storage.Storage):
         super().__init__(uri, wrap_exceptions)
         url = uri and uri.removeprefix("async+")
         self._store = Store(_LIMITS, url, key_prefix, options, blocking=False)
+        self._counters = Counters(self._store)
 
     @property
     def base_exceptions(self) -> type[Exception]:
         return Error
 
     async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        return await self._store.increment(key, amount, expiry)
+        return (await self._counters.add(key, amount, _limit(key), expiry)).value
 
     async def get(self, key: str) -> int:
         return _count(await self._store.get(key))
@@ -95,10 +104,17 @@ class AsyncAnnuletStorage(aio.storage.Storage):
         return await _is_healthy(self._store)
 
     async def reset(self) -> int:
+        self._counters.forget()
         return await self._store.clear() or 0
 
     async def clear(self, key: str) -> None:
+        self._counters.forget(key)
         await self._store.remove(key)
+
+
+def _limit(key: str) -> float:
+    found = _LIMIT.search(key)
+    return int(found[1]) if found else math.inf
 
 
 def _count(entry: Entry | None) -> int:

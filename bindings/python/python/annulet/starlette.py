@@ -9,10 +9,13 @@ app.add_middleware(SessionMiddleware, url="annulet:///web")
 import math
 import re
 import secrets
+import sys
 import time
 from collections.abc import Callable, Iterable, MutableMapping
 from datetime import timedelta
 from hashlib import sha256
+from ipaddress import IPv6Address, IPv6Network
+from types import FrameType
 from typing import Any, Literal, NoReturn
 
 from starlette.datastructures import MutableHeaders
@@ -23,6 +26,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from . import Entry, Error
 from ._codec import decode_json, encode_json
+from ._cookies import is_public, made_private
+from ._floods import Counters
 from ._lenient import _OUTAGE, log_outage
 from ._lifetime import Lifetime, seconds
 from ._store import Framework, Store
@@ -36,6 +41,10 @@ _SESSIONS = Framework("starlette-session", RuntimeError, "approximate=True")
 _LIMITS = Framework("starlette-limit", RuntimeError, "approximate=True")
 _ID_BYTES = 32
 _ID = re.compile(r"[A-Za-z0-9_-]{43}")
+# The options of Starlette's own middleware that this one lacks.
+_ADVICE = {"max_age": "pass `ttl` instead", "secret_key": "remove it, as the cookie is a random ID"}
+# One machine usually has a whole network of this prefix length.
+_IPV6_PREFIX = 64
 
 
 class SessionMiddleware:
@@ -68,21 +77,35 @@ class SessionMiddleware:
         **options: Any,
     ) -> None:
         self.app = app
-        self._store = Store(_SESSIONS, url, key_prefix, options, blocking=False)
-        self._lifetime = Lifetime(seconds("ttl", ttl, 1), seconds("renew_every", renew_every))
-        self._max_age = math.ceil(self._lifetime.stored_ttl) if persistent else None
-        self._user_fields = parse_user_fields(user_fields)
         self._name = session_cookie
         self._https_only = https_only
         self._attributes: dict[str, Any] = {"path": path, "domain": domain, "samesite": same_site}
-        # Raises now for a name or an attribute that no cookie can have.
-        self._cookie("", {})
+        self._mistake: Exception | None = None
+        try:
+            for name in _ADVICE.keys() & options:
+                raise TypeError(f"SessionMiddleware has no option `{name}`: {_ADVICE[name]}")
+            self._store = Store(_SESSIONS, url, key_prefix, options, blocking=False)
+            self._lifetime = Lifetime(seconds("ttl", ttl, 1), seconds("renew_every", renew_every))
+            self._max_age = math.ceil(self._lifetime.stored_ttl) if persistent else None
+            self._user_fields = parse_user_fields(user_fields)
+            # Raises now for a name or an attribute that no cookie can have.
+            self._cookie("", {})
+        except Exception as error:
+            if not _is_starting():
+                raise
+            self._mistake = error
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self._mistake:
+            if scope["type"] == "lifespan":
+                await receive()
+                await send({"type": "lifespan.startup.failed", "message": str(self._mistake)})
+            raise self._mistake
         if scope["type"] == "lifespan":
             await self.app(scope, receive, send)
             return
         session = scope["session"] = await self._load(HTTPConnection(scope))
+        own_app = scope.get("app")
         has_started = is_replaced = False
 
         async def save_and_send(message: Message) -> None:
@@ -90,6 +113,7 @@ class SessionMiddleware:
             if message["type"] == "http.response.start":
                 has_started = True
                 try:
+                    _adopt_replacement(session, scope, own_app)
                     if isinstance(session, _Session):
                         await self._finish(session, scope, message)
                 except _OUTAGE as error:
@@ -115,15 +139,17 @@ class SessionMiddleware:
         return _Session(session_id, entry)
 
     async def _finish(self, session: "_Session", scope: Scope, start: Message) -> None:
-        session_id = await self._save(session)
         start.setdefault("headers", [])
         headers = MutableHeaders(scope=start)
+        cache_control = ", ".join(headers.getlist("Cache-Control"))
+        session_id = await self._save(session, may_renew=not is_public(cache_control))
         if session_id is not None:
             headers.append("Set-Cookie", self._cookie(session_id, scope))
+            headers["Cache-Control"] = made_private(cache_control)
         if session or session.entry or session.accessed:
             headers.add_vary_header("Cookie")
 
-    async def _save(self, session: "_Session") -> str | None:
+    async def _save(self, session: "_Session", *, may_renew: bool) -> str | None:
         """Returns the ID for the cookie, or an empty one to delete it.
 
         `None` leaves the browser's cookie alone, which may be that of a newer login by now.
@@ -131,7 +157,7 @@ class SessionMiddleware:
         value, entry = encode_json(session).encode(), session.entry
         if entry is None:
             return await self._create(value) if session else None
-        if value == entry.value and not self._lifetime.is_due(entry):
+        if value == entry.value and not (may_renew and self._lifetime.is_due(entry)):
             return None
         key = _key(session.id)
         async with async_turn(key):
@@ -189,9 +215,9 @@ class RateLimit:
     Use it as a FastAPI dependency, or `await` it with the request. It raises an `HTTPException`
     with status 429 above the limit, and with 503 in an outage unless `ignore_exceptions` is set.
 
-    `key` says whose request it is, by default by the client's address. Limits with the same
-    `limit`, `window` and `key_prefix` share their counts. `options` are `approximate` and those of
-    `annulet.connect`.
+    `key` says whose request it is, by default by the client's address, or its /64 in IPv6. Limits
+    with the same `limit`, `window` and `key_prefix` share their counts. `options` are `approximate`
+    and those of `annulet.connect`.
     """
 
     def __init__(
@@ -207,7 +233,7 @@ class RateLimit:
     ) -> None:
         if not isinstance(limit, int) or limit < 0:
             raise ValueError(f"limit must be an integer of at least 0, not {limit!r}")
-        self._store = Store(_LIMITS, url, key_prefix, options, blocking=False)
+        self._counters = Counters(Store(_LIMITS, url, key_prefix, options, blocking=False))
         self._limit = limit
         self._window = seconds("window", window, 0.001)
         self._key = key or _address
@@ -216,22 +242,15 @@ class RateLimit:
     async def __call__(self, request: HTTPConnection) -> None:
         key = f"{self._limit}/{self._window:g}/{self._key(request)}"
         try:
-            count = await self._store.increment(key, 1, self._window)
+            count = await self._counters.add(key, 1, self._limit, self._window)
         except _OUTAGE as error:
             log_outage("cannot count a request for its rate limit", error)
             if self._ignores_exceptions:
                 return
             raise HTTPException(503) from error
-        if count > self._limit:
-            wait = max(1, math.ceil(await self._seconds_left(key)))
+        if count.value > self._limit:
+            wait = max(1, math.ceil(count.ends_at - time.time()))
             raise HTTPException(429, headers={"Retry-After": str(wait)})
-
-    async def _seconds_left(self, key: str) -> float:
-        try:
-            entry = await self._store.get(key)
-        except _OUTAGE:
-            return self._window
-        return entry.expires_at - time.time() if entry and entry.expires_at else 0
 
 
 class _Session(dict[str, Any]):
@@ -272,7 +291,36 @@ def _key(session_id: str) -> str:
 
 
 def _address(request: HTTPConnection) -> str:
-    return request.client.host if request.client else ""
+    host = request.client.host if request.client else ""
+    try:
+        address = IPv6Address(host.strip("[]").partition("%")[0])
+    except ValueError:
+        return host
+    return str(address.ipv4_mapped or IPv6Network((address, _IPV6_PREFIX), strict=False))
+
+
+def _adopt_replacement(session: _Session | _Unreadable, scope: Scope, own_app: object) -> None:
+    """Applies `request.scope["session"] = {}`, unless an inner session middleware has done that."""
+    found, app = scope.get("session"), scope.get("app")
+    if found is session or not (found is None or type(found) is dict):
+        return
+    # Older versions of Starlette's middleware use a plain dictionary too.
+    names = [getattr(one.cls, "__name__", "") for one in getattr(app, "user_middleware", ())]
+    if sum(name.endswith("SessionMiddleware") for name in names) <= (app is own_app):
+        session.clear()
+        session.update(found or {})
+
+
+def _is_starting() -> bool:
+    """Whether Starlette is building its middleware for the lifespan protocol.
+
+    Servers take an exception at that point for a lack of support, and start anyway.
+    """
+    frame: FrameType | None = sys._getframe()
+    while frame and frame.f_code.co_name != "__call__":
+        frame = frame.f_back
+    scope = frame.f_locals.get("scope") if frame else None
+    return isinstance(scope, dict) and scope.get("type") == "lifespan"
 
 
 def _unavailable(error: Error) -> Response:
