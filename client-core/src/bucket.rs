@@ -243,6 +243,7 @@ impl Bucket {
         };
         if let Some(session) = &self.session {
             session.check_cluster(start.view.cluster)?;
+            session.lock().follow(&start.view);
         }
         Ok(start)
     }

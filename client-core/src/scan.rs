@@ -243,6 +243,8 @@ pub struct Scan {
     /// The page that is being filled. It is stored here, so that cancelling a call loses nothing.
     page: Vec<ScanEntry>,
     page_bytes: usize,
+    /// The hash seed by which `position` is ordered, once a part has been read.
+    seed: Option<u64>,
 }
 
 /// A request in flight for one part.
@@ -291,6 +293,7 @@ impl Scan {
             part: Part::default(),
             page: Vec::new(),
             page_bytes: 0,
+            seed: None,
         })
     }
 
@@ -469,6 +472,11 @@ impl Scan {
         let done = done
             .unwrap_or_else(lost)
             .inspect_err(|_| self.ahead.clear())?;
+        let seed = self.bucket.view().seed;
+        if *self.seed.get_or_insert(seed) != seed {
+            let why = "the cluster was founded again during the scan: start a new scan";
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
         let after = std::mem::replace(&mut self.position, done.cursor.clone());
         let after = after.unwrap_or_default();
         self.part = self.bucket.part(after, done, &self.options);

@@ -285,11 +285,12 @@ impl State {
         unsettled: Unsettled,
         timeout: Option<Duration>,
     ) -> Result<()> {
+        let view = client.view();
+        self.lock().follow(&view);
         if self.seen(unsettled.hash).is_none() {
             // Another task has already settled and evicted it.
             return Ok(());
         }
-        let view = client.view();
         let Some((name, level)) = settling(&view, unsettled.bucket) else {
             self.lock().remove(unsettled.hash);
             return Ok(());

@@ -1,6 +1,6 @@
 //! Whether the gateway can reach the cluster.
 //!
-//! One ready node is enough. A lost quorum affects all gateways alike, and taking them out of a
+//! One ready node of its view is enough. A lost quorum affects all gateways alike, and taking them out of a
 //! load balancer would also cut off the keys that are still available.
 
 use annulet::{Client, Error, ErrorKind, Result};

@@ -127,6 +127,7 @@ fn requests() -> impl Iterator<Item = Request> {
             epoch: 1,
             budget_ms: 1_000,
             bulk: false,
+            to: None,
             operations,
         }
     })

@@ -3,6 +3,7 @@
 
 use crate::admin::changes::make;
 use crate::client::Client;
+use crate::net::host::Host;
 use crate::system;
 use annulet_coordinator::Result;
 use annulet_protocol::codec;
@@ -10,6 +11,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
+use annulet_protocol::message::Request;
 use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::Member;
 use bytes::Bytes;
@@ -190,10 +192,40 @@ impl Client {
         Ok(member)
     }
 
-    /// Whether the node at this address passes its readiness check in time. Not a stable API.
+    /// Whether the node at this address passes its readiness check in time, and is not another than
+    /// the view has there. Not a stable API.
     #[doc(hidden)]
     pub async fn is_node_ready(&self, address: &str, timeout: Duration) -> bool {
-        let answer = self.ask_any(address, "/readyz", timeout).await;
-        answer.is_ok_and(|(status, _)| status.is_success())
+        if self.shared().dialer.resolve(address).await.is_err() {
+            return false;
+        }
+        let is_ready = tokio::time::timeout(timeout, self.ask_readiness(address)).await;
+        is_ready == Ok(Some(true))
+    }
+
+    async fn ask_readiness(&self, address: &str) -> Option<bool> {
+        let asked_ms = self.shared().clock.mono_ms();
+        let mut connection = self.connect_to(address).await.ok()?;
+        let (status, _) = connection.get_any("/readyz").await.ok()?;
+        let view = self.view();
+        let member = view.members.iter().find(|member| member.address == address);
+        let Some(member) = member.filter(|_| status.is_success()) else {
+            return Some(status.is_success());
+        };
+        // Even the reply to an empty request names its node.
+        let empty = codec::encode(&Request {
+            cluster: view.cluster,
+            epoch: 0,
+            budget_ms: 1_000,
+            operations: Vec::new(),
+            bulk: false,
+            to: Some(member.id),
+        });
+        let body = connection.post("/v1/ops", empty.into()).await.ok()?;
+        let is_expected = codec::decode_reply(&body).ok()?.node == member.id;
+        if !is_expected {
+            self.shared().hear_stranger(asked_ms);
+        }
+        Some(is_expected)
     }
 }

@@ -157,9 +157,9 @@ impl Bucket {
     }
 }
 
-/// A bucket's number, a key and a timeout. Only increments with the same timeout are combined, so
+/// A key's hash, the key and a timeout. Only increments with the same timeout are combined, so
 /// that none waits past its deadline.
-type QueueId = (u32, Bytes, u64);
+type QueueId = (KeyHash, Bytes, u64);
 
 /// The increments that wait for the next operation on their key. Each queue has one task.
 #[derive(Debug, Default)]
@@ -181,7 +181,7 @@ impl IncrementQueues {
 
 fn enqueue(client: &Client, member: Member) {
     let start = &member.start;
-    let id = (start.bucket().number, start.key.clone(), start.timeout_ms);
+    let id = (start.hash, start.key.clone(), start.timeout_ms);
     match client.increments().lock().entry(id.clone()) {
         Entry::Occupied(queue) => return queue.into_mut().push_back(member),
         Entry::Vacant(queue) => queue.insert(VecDeque::from([member])),

@@ -80,7 +80,7 @@ impl Bucket {
             ErrorKind::InvalidInput => {
                 // A write to a bucket that has been replaced has no effect left.
                 let is_newer = shared.has_newer_view(&attempt.view, attempt.began_us, limit);
-                let number = |view: &View| view.bucket_named(&self.name).map(|b| b.number);
+                let number = |view: &View| Some((view.seed, view.bucket_named(&self.name)?.number));
                 let is_replaced = || number(&shared.view()) != number(&attempt.view);
                 is_newer.await
                     && number(&shared.view()).is_some()

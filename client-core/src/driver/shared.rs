@@ -1,6 +1,7 @@
 //! The state shared by all handles and operations of one client, and its background tasks: view
 //! refresh, deferred wake-ups and closing idle connections.
 
+mod refounding;
 mod refresh;
 
 use crate::config::Config;
@@ -84,6 +85,10 @@ pub(crate) struct Shared {
     pub(crate) pacers: [Arc<Pacer>; Class::ALL.len()],
     /// When a node last responded, or silence last triggered a view refresh.
     heard_ms: AtomicU64,
+    /// Whether a node outside the view has responded, and no node of the view since.
+    has_met_stranger: AtomicBool,
+    /// When the client may next check whether the cluster was founded again.
+    survey_due_ms: AtomicU64,
     /// Key locks of strong buckets: for whole updates, and for single writes.
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
@@ -178,6 +183,8 @@ impl Shared {
             check_end_ms: AtomicU64::new(u64::MAX),
             pacers: Class::ALL.map(|_| Pacer::new(parts.clock, timeout_ms)),
             heard_ms: AtomicU64::new(0),
+            has_met_stranger: AtomicBool::new(false),
+            survey_due_ms: AtomicU64::new(0),
             updates: Arc::default(),
             writes: Arc::default(),
             later: Mutex::default(),
@@ -451,10 +458,16 @@ impl Host for Shared {
 
     fn hear_of(self: &Arc<Self>, epoch: u64, from: &[String]) {
         self.heard_ms.store(self.clock.mono_ms(), Ordering::Relaxed);
+        self.has_met_stranger.store(false, Ordering::Relaxed);
         if epoch > self.view().ordinal() {
             *self.ahead() = from.to_vec();
             self.refresh_for(epoch, None);
         }
+    }
+
+    fn hear_stranger(self: &Arc<Self>, asked_ms: u64) {
+        self.has_met_stranger.store(true, Ordering::Relaxed);
+        self.hear_nothing(asked_ms);
     }
 
     fn record_request(self: &Arc<Self>, node: NodeId) {

@@ -153,14 +153,20 @@ impl NodeChannel {
                 .await
         };
         let limit = Duration::from_millis(poll.wait_ms.into()) + POLL_GRACE;
+        let asked_ms = host.clock().mono_ms();
         let Ok(body) = tokio::time::timeout(limit, exchange).await else {
             self.link.reset();
             return Err(SendFailure::Unanswered("the poll timed out".into()));
         };
+        if matches!(&body, Err(SendFailure::Rejected(error, _)) if !error.is_retryable()) {
+            // The node may know this bucket's number as another's, or not at all.
+            host.hear_stranger(asked_ms);
+        }
         let notices = Notices::decode(&body?)
             .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
         if notices.node != self.node {
             self.link.close_misdirected();
+            host.hear_stranger(asked_ms);
             let why = format!("node {} responded instead", notices.node);
             return Err(SendFailure::Unanswered(why));
         }
@@ -251,7 +257,7 @@ impl NodeChannel {
 
     /// Sends one request and delivers the result of each message.
     async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
-        let (body, budget_ms) = request(host, &batch);
+        let (body, budget_ms) = request(host, self.node, &batch);
         let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
         let notifies = |next: &&Pending| is_notification(&next.send.operation);
         let notifications = batch.iter().filter(notifies).count();
@@ -471,7 +477,13 @@ impl NodeChannel {
                 "node {} responded at the address of node {}",
                 reply.node, self.node
             );
-            return Err(SendFailure::Unanswered(why));
+            host.hear_stranger(self.link.silent_since_ms().unwrap_or(0));
+            // Nodes before 0.7.0 execute such a request.
+            return Err(if reply.results.is_empty() {
+                SendFailure::NotSent(why)
+            } else {
+                SendFailure::Unanswered(why)
+            });
         }
         self.link.record_used(host);
         host.record_response(self.node);
@@ -525,7 +537,7 @@ fn refused_buckets(sent: &[Sent], results: &[Answer], count: u64) -> Buckets {
 }
 
 /// Encodes a request. Also returns the longest time budget of its messages, in milliseconds.
-fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
+fn request(host: &Arc<impl Host>, to: NodeId, batch: &[Pending]) -> (Body, u32) {
     let operations: Vec<_> = batch
         .iter()
         .map(|pending| &pending.send.operation)
@@ -552,6 +564,7 @@ fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
         budget_ms,
         operations: &operations,
         bulk: host.is_bulk(),
+        to: Some(to),
     };
     let value = match operations[..] {
         [Operation::Write(write)] => Some(&write.record.value),

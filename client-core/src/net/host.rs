@@ -48,6 +48,9 @@ pub(crate) trait Host: Send + Sync + 'static {
     /// Reports the epoch of the servers at `from`. A newer view is fetched in the background.
     fn hear_of(self: &Arc<Self>, epoch: u64, from: &[String]);
 
+    /// Reports that another node has replied at a node's address, to a request sent at `asked_ms`.
+    fn hear_stranger(self: &Arc<Self>, asked_ms: u64);
+
     /// Reports that a request to this node is about to choose its connection.
     fn record_request(self: &Arc<Self>, node: NodeId);
 

@@ -11,6 +11,7 @@ use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata;
+use annulet_ring::peers::overlay::SMALL_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -254,6 +255,10 @@ async fn follow(
         let (body, _) = got.await.ok()?;
         let deltas = codec::decode_deltas(&body).ok()?;
         if deltas.fork || deltas.cluster != view.cluster || !is_near(&view, deltas.newest) {
+            return None;
+        }
+        // A node that is behind cannot tell whether the view is of its own history.
+        if deltas.newest.ordinal() < known.ordinal() && known.members.len() <= SMALL_MAX {
             return None;
         }
         for bytes in &deltas.records {

@@ -233,8 +233,13 @@ impl Core {
         newer
     }
 
-    /// Installs the first view of a client that was created before it reached its cluster.
+    /// Installs a view that is unrelated to the current one: a lazy client's first, or that of a
+    /// cluster that was founded again. It forgets what it knows by bucket number.
     pub fn install_first(&mut self, view: Arc<View>) {
+        self.read_only.clear();
+        self.batch_backoff = BatchBackoff::default();
+        self.hot_keys = HotKeys::default();
+        self.proposer.forget_keys();
         self.index(view);
     }
 

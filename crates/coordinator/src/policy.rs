@@ -6,6 +6,7 @@
 //! - [`admission`], [`throttle`]: load shedding when nodes are overloaded
 //! - [`breaker`]: failing fast while nodes are down
 //! - [`reconnect`]: when to replace connections that may be dead
+//! - [`refounding`]: when to follow a cluster that was founded again
 //! - [`pacing`]: how much of a burst is in flight at a time
 //! - [`batch_backoff`]: when to stop batching for a while
 //! - [`unknown_buckets`]: a negative cache of bucket lookups
@@ -17,6 +18,7 @@ pub mod breaker;
 pub mod hedge;
 pub mod pacing;
 pub mod reconnect;
+pub mod refounding;
 pub mod replicas;
 pub mod retry;
 pub mod throttle;

@@ -53,6 +53,8 @@ pub struct Session {
     is_settling: bool,
     /// The earliest time to start settling again, in monotonic milliseconds.
     settle_from_ms: u64,
+    /// The seed of the keys' hashes, once it has been used with a view.
+    seed: Option<u64>,
 }
 
 /// (unsettled, last use), so that evictable keys sort first, least recently used at the front.
@@ -157,6 +159,14 @@ impl Session {
             }
         }
         session
+    }
+
+    /// Forgets its keys if the cluster has been founded again since the last call.
+    pub fn follow(&mut self, view: &View) {
+        if self.seed.replace(view.seed).is_some_and(|s| s != view.seed) {
+            self.entries.clear();
+            self.order.clear();
+        }
     }
 
     /// The oldest state that a read of this key may return.

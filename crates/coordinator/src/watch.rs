@@ -184,7 +184,15 @@ impl Watches {
     /// Takes the current view and [`feeds_max`], and rereads the keys whose replicas have changed.
     pub fn handle_view(&mut self, view: Arc<View>, feeds_max: usize, now_ms: u64) {
         self.feeds_max = feeds_max;
-        let is_over = self.feeds.len() > feeds_max;
+        let is_refounded = view.seed != self.view.seed;
+        if is_refounded {
+            // The versions of the two clusters are unrelated, so every watch starts again.
+            for watched in self.keys.values_mut() {
+                let started = std::mem::take(&mut watched.watches);
+                watched.joining.extend(started.into_keys());
+            }
+        }
+        let is_over = self.feeds.len() > feeds_max || is_refounded;
         if !is_over && Arc::ptr_eq(&view, &self.view) {
             return;
         }

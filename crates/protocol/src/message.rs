@@ -42,6 +42,10 @@ pub struct Request {
     /// Whether it yields to the calls of applications. Nodes before 0.6.0 ignore this.
     #[serde(default, skip_serializing_if = "is_false")]
     pub bulk: bool,
+    /// The intended node. Any other executes nothing, and replies without results. Nodes before
+    /// 0.7.0 ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<NodeId>,
 }
 
 /// A [`Request`] that borrows its operations. Both have the same encoding.
@@ -58,6 +62,9 @@ pub struct RequestOf<'a> {
     /// See [`Request::bulk`].
     #[serde(skip_serializing_if = "is_false")]
     pub bulk: bool,
+    /// See [`Request::to`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<NodeId>,
 }
 
 impl Request {
@@ -686,6 +693,7 @@ mod tests {
                 epoch,
                 budget_ms: 0,
                 bulk: false,
+                to: None,
                 operations: vec![Operation::Unknown, read(1), read(bucket)],
             };
             assert_eq!(request.is_ahead_of(&view), is_ahead, "{epoch}, {bucket}");

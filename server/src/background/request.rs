@@ -40,7 +40,7 @@ pub(super) async fn transfer(
     if operations.is_empty() || replica == state.node {
         return answer(state, view.ordinal(), operations, stall).await;
     }
-    let mut request = request(view, view.ordinal(), operations, stall);
+    let mut request = request(view, replica, view.ordinal(), operations, stall);
     request.bulk = lane == Lane::Transfer;
     let message = codec::encode(&request);
     let sent_bytes = message.len();
@@ -95,18 +95,25 @@ pub(super) async fn ask_under(
     }
     let view = &state.view();
     let count = operations.len();
-    let message = codec::encode(&request(view, epoch, operations, limits.0));
+    let message = codec::encode(&request(view, replica, epoch, operations, limits.0));
     let links = &state.links;
     let body = links.post(view, replica, (PATH, message), limits, Reuse::Brief);
     answers(&body.await?, replica, count)
 }
 
-fn request(view: &View, epoch: u64, operations: Vec<Operation>, budget: Duration) -> Request {
+fn request(
+    view: &View,
+    to: NodeId,
+    epoch: u64,
+    operations: Vec<Operation>,
+    budget: Duration,
+) -> Request {
     Request {
         cluster: view.cluster,
         epoch,
         budget_ms: budget.as_millis() as u32,
         bulk: false,
+        to: Some(to),
         operations,
     }
 }

@@ -161,6 +161,11 @@ pub(super) async fn answer(
     if request.cluster != view.cluster {
         return Err(respond::wrong_cluster(request.cluster, view.cluster));
     }
+    // In a cluster that was founded again, the sender's bucket numbers name other buckets.
+    if request.to.is_some_and(|to| to != state.node) {
+        let pieces = Pieces::encode(&reply(state, Vec::new(), Vec::new()), 0, None);
+        return response(state, &memory, pieces, false);
+    }
     let _timed = Timed {
         metrics: &state.metrics,
         arrived,
@@ -182,17 +187,7 @@ pub(super) async fn answer(
     };
     let mut answered = answered.map_err(store_failed)?;
     let about = shorten(&mut answered.answers);
-    let reply = Reply {
-        cluster: view.cluster,
-        node: state.node,
-        // Read again, because the view may have changed. A refusal for a newer epoch that came with
-        // an older epoch number would tell the client that there is nothing to fetch.
-        epoch: state.view().ordinal(),
-        time_ms: state.pipeline.clock().now_ms(),
-        load: state.pipeline.load(),
-        results: folds.fold(answered.answers),
-        read_only,
-    };
+    let reply = reply(state, folds.fold(answered.answers), read_only);
     let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
     if let Some(calls) = sampled {
@@ -200,6 +195,21 @@ pub(super) async fn answer(
         state.sampler.finish(&view, caller, calls, bytes, arrived);
     }
     response(state, &memory, pieces, answered.may_have_written)
+}
+
+fn reply(state: &State, results: Vec<Answer>, read_only: Vec<u32>) -> Reply {
+    // The view may have changed since the request arrived. A refusal for a newer epoch that came
+    // with an older epoch number would tell the client that there is nothing to fetch.
+    let view = state.view();
+    Reply {
+        cluster: view.cluster,
+        node: state.node,
+        epoch: view.ordinal(),
+        time_ms: state.pipeline.clock().now_ms(),
+        load: state.pipeline.load(),
+        results,
+        read_only,
+    }
 }
 
 fn store_failed(_: Failed) -> Refused {

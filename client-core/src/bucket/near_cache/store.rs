@@ -154,14 +154,14 @@ impl Store {
         self.reads.clear();
     }
 
-    /// Drops everything if the bucket has been deleted or replaced.
+    /// Drops everything if the bucket has been deleted or replaced, also with its whole cluster.
     pub(super) fn follow(&mut self, view: Arc<View>, name: &str) {
         let known = self.bucket.as_ref();
         if known.is_some_and(|(known, _)| Arc::ptr_eq(known, &view)) {
             return;
         }
         let number = view.bucket_named(name).map(|bucket| bucket.number);
-        if known.is_some_and(|(_, known)| Some(*known) != number) {
+        if known.is_some_and(|(old, known)| Some(*known) != number || old.seed != view.seed) {
             self.invalidate_prefix(b"");
         }
         self.bucket = number.map(|number| (view, number));

@@ -3,12 +3,16 @@
 use crate::system::Clock;
 use annulet_coordinator::strong::lease::busy;
 use annulet_coordinator::strong::lease::queue::{Obstacle, Queue, Ticket};
-use annulet_coordinator::strong::proposer::Slot;
 use annulet_coordinator::{Error, Result};
+use annulet_protocol::hash::KeyHash;
+use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+
+/// A lock's hash and key.
+type Slot = (KeyHash, Bytes);
 
 /// The queues of the locks in use.
 #[derive(Debug, Default)]

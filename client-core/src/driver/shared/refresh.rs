@@ -5,6 +5,7 @@ use crate::net::host::Host;
 use crate::net::target::Target;
 use crate::net::views;
 use crate::statistics::add;
+use annulet_coordinator::policy::refounding::{is_refounded, is_same};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::check_name;
 use annulet_protocol::ids::NodeId;
@@ -24,7 +25,10 @@ impl Shared {
         called_us: u64,
         limit: Duration,
     ) -> bool {
-        let is_newer = || self.view().ordinal() > seen.ordinal();
+        let is_newer = || {
+            let view = self.view();
+            view.ordinal() > seen.ordinal() || is_refounded(seen, &view)
+        };
         let is_overdue = self.clock.mono_ms() >= self.check_end_ms.load(Ordering::Relaxed);
         if self.is_connected() && !is_newer() && !is_overdue {
             let _ = tokio::time::timeout(limit.min(CHECK_MAX), self.check_view(called_us)).await;
@@ -203,7 +207,8 @@ impl Shared {
     }
 
     /// Installs the first view that `wanted` accepts, from these nodes and the seeds. If none of
-    /// them answers, it [looks for others](crate::driver::rediscovery).
+    /// them answers, it [looks for others](crate::driver::rediscovery), and then for a cluster that
+    /// was [founded again](super::refounding).
     ///
     /// The nodes in `first` are asked first, then those with an open connection: connecting takes
     /// longer than the response, and all clients ask at the same time.
@@ -235,10 +240,11 @@ impl Shared {
         let mut servers: Vec<views::Source> = servers.collect();
         servers
             .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
-        let ordinal = view.ordinal();
         let is_answered = AtomicBool::new(false);
         let wanted = |from: &str, found: &View| {
-            let is_ours = found.cluster == view.cluster;
+            let is_ours = is_same(&view, found);
+            self.has_met_stranger
+                .fetch_or(is_refounded(&view, found), Ordering::Relaxed);
             is_answered.fetch_or(is_ours, Ordering::Relaxed);
             is_ours && wanted(from, found)
         };
@@ -261,20 +267,25 @@ impl Shared {
                 fetched = ask(others).await.or(fetched);
             }
         }
-        let fetched = fetched?;
-        add(
-            &self.counters.views,
-            usize::from(fetched.view.ordinal() > ordinal),
-        );
-        let found = Arc::new(fetched.view);
+        if fetched.is_err() && Box::pin(self.follow_refounding(&view)).await {
+            return Ok(());
+        }
+        let found = Arc::new(fetched?.view);
         if self.core().install(Arc::clone(&found)) {
             tracing::info!(epoch = found.epoch, "installed a new view");
-            self.runtime.spawn(self.dialer.warm(&found));
             self.view.store(found);
-            self.pool.keep_members(&self.view());
-            self.watches.wake();
+            self.announce_view();
         }
         Ok(())
+    }
+
+    /// Brings the connections and watches up to a view that was just installed.
+    pub(super) fn announce_view(&self) {
+        let view = self.view();
+        add(&self.counters.views, 1);
+        self.runtime.spawn(self.dialer.warm(&view));
+        self.pool.keep_members(&view);
+        self.watches.wake();
     }
 
     /// The addresses that the client's files have gained since it read them.
@@ -290,7 +301,7 @@ impl Shared {
 }
 
 /// How long a view refresh waits while no data arrives.
-const REFRESH_MAX: Duration = Duration::from_secs(2);
+pub(super) const REFRESH_MAX: Duration = Duration::from_secs(2);
 
 /// Attempts to fetch a view that an operation is waiting for.
 const REFRESH_TRIES: u32 = 10;

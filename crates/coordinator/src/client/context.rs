@@ -265,10 +265,12 @@ impl OpContext {
         same && generation(view) == generation(&self.view) && self.move_to(view, home)
     }
 
-    /// Moves to a newer view. Returns `false` if the bucket was deleted.
+    /// Moves to a newer view. Returns `false` if the bucket was deleted, or the cluster was founded
+    /// again.
     pub fn move_to(&mut self, view: &Arc<View>, home: &Home) -> bool {
         let number = self.bucket().number;
-        let Some(place) = view.buckets.iter().position(|b| b.number == number) else {
+        let place = view.buckets.iter().position(|b| b.number == number);
+        let Some(place) = place.filter(|_| view.seed == self.view.seed) else {
             return false;
         };
         self.place = place;

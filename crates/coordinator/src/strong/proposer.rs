@@ -91,6 +91,14 @@ impl Proposer {
         }
     }
 
+    /// Empties the cache.
+    pub fn forget_keys(&mut self) {
+        *self = Self {
+            last: self.last,
+            ..Self::new(self.incarnation)
+        };
+    }
+
     /// A new ballot, higher than `above` and all that were issued for the key. An `above` that is
     /// far ahead affects only this key.
     pub fn next_ballot(&mut self, slot: &Slot, above: Ballot, now_ms: u64) -> Ballot {

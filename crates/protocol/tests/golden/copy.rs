@@ -14,6 +14,7 @@ fn request(asked: StreamRange) -> Request {
         epoch: 7,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![Operation::StreamRange(asked)],
     }
 }

@@ -704,12 +704,13 @@ proptest! {
             source: Source::Repair,
             record: Record { value: value.into(), ..sealed },
             gone: false, forward: false });
-        let request = Request { epoch, budget_ms, ..request(vec![write, read(true)]) };
+        let to = expires_at_ms.map(NodeId);
+        let request = Request { epoch, budget_ms, to, ..request(vec![write, read(true)]) };
         let bytes = encode(&request);
         let operations: Vec<_> = request.operations.iter().collect();
         let cluster = request.cluster;
         let operations = &operations[..];
-        let same = RequestOf { cluster, epoch, budget_ms, operations, bulk: false };
+        let same = RequestOf { cluster, epoch, budget_ms, operations, bulk: false, to };
         prop_assert_eq!(&bytes, &encode(&same));
         prop_assert_eq!(any_request(&bytes), Ok(request));
     }

@@ -40,6 +40,7 @@ pub(super) fn request(operations: Vec<Operation>) -> Request {
         epoch: 7,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations,
     }
 }

@@ -23,6 +23,7 @@ fn request(keys: &[&str], times: usize) -> Request {
         epoch: 7,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![Operation::ReadMany(many); times],
     }
 }

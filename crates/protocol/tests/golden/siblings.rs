@@ -155,6 +155,7 @@ fn siblings_request_encoding_is_stable() {
         epoch: 7,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![
             Operation::AssignDot(assign),
             Operation::AssignDot(kept),

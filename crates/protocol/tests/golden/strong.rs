@@ -53,6 +53,7 @@ fn check_request(operation: Operation, golden: &str) {
         epoch: 7,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![operation],
     };
     let bytes = encode(&request);

@@ -380,6 +380,7 @@ pub(crate) fn request(operations: Vec<Operation>) -> Request {
         epoch: 1,
         budget_ms: 10_000,
         bulk: false,
+        to: None,
         operations,
     }
 }

@@ -82,6 +82,7 @@ fn comparison_bytes(view: &View, count: usize) -> u64 {
         epoch: view.epoch,
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![Operation::Repair(question)],
     };
     let answer = RepairAnswer::States(States {

@@ -219,6 +219,7 @@ impl World {
             epoch,
             budget_ms: 5_000,
             bulk: false,
+            to: None,
             operations,
         };
         let life = at.life;

@@ -99,6 +99,7 @@ impl World {
             epoch: view.epoch,
             budget_ms: 10_000,
             bulk: false,
+            to: None,
             operations: vec![Operation::Accept(Box::new(late))],
         };
         let read = AppCall {

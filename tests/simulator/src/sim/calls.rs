@@ -79,6 +79,7 @@ impl World {
             epoch: sends.iter().map(|(_, s)| s.epoch).max().unwrap_or(0),
             budget_ms,
             bulk: false,
+            to: None,
             operations: sends.into_iter().map(|(_, s)| s.operation).collect(),
         };
         let is_read = request.operations.iter().all(|operation| {

@@ -127,6 +127,7 @@ impl World {
             epoch,
             budget_ms: 10_000,
             bulk: false,
+            to: None,
             operations,
         };
         Some((codec::encode(&request).into(), Expected::Refusal(kind)))
@@ -156,6 +157,7 @@ impl World {
             epoch,
             budget_ms: 10_000,
             bulk: false,
+            to: None,
             operations: vec![Operation::Unknown; operations],
         };
         (codec::encode(&request).into(), Expected::Failure(kind))

@@ -96,6 +96,26 @@ impl Cluster {
         self.try_restart(node).await
     }
 
+    /// Deletes the data of these stopped nodes, and founds a new cluster with them. Waits until it
+    /// has settled.
+    pub async fn found_again(&mut self, nodes: &[usize]) {
+        let seed = self.address(nodes[0]);
+        for &node in nodes {
+            std::fs::remove_dir_all(self.data(node)).expect("removes the data");
+            self.nodes[node].membership = if node == nodes[0] {
+                "bootstrap = true".to_owned()
+            } else {
+                format!("join = [\"{seed}\"]")
+            };
+            self.configure(node);
+            self.restart(node).await;
+        }
+        let count = nodes.len();
+        self.run(&format!(
+            "cluster status --wait --nodes {count} --timeout 240s"
+        ));
+    }
+
     fn configure(&self, index: usize) {
         self.nodes[index].write_config(self.directory(), index, &self.joining);
     }

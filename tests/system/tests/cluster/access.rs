@@ -125,6 +125,7 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
         epoch: 1,
         budget_ms: 20_000,
         bulk: false,
+        to: None,
         operations,
     };
     match call(at, Some(name), "POST", "/v1/ops", &codec::encode(&request)).await {

@@ -39,6 +39,7 @@ mod purge;
 mod quarantine;
 mod recover;
 mod rediscovery;
+mod refounding;
 #[cfg(target_os = "linux")]
 mod regions;
 mod relay;

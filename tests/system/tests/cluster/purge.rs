@@ -207,6 +207,7 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
         epoch: view.ordinal(),
         budget_ms: 5_000,
         bulk: false,
+        to: None,
         operations: vec![Operation::Hint(hint)],
     });
     let request = wire::http(

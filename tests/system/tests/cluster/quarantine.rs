@@ -104,6 +104,7 @@ impl Fixture {
             epoch: view.epoch,
             budget_ms: 20_000,
             bulk: false,
+            to: None,
             operations,
         });
         let request = wire::http("POST", "/v1/ops", codec::CONTENT_TYPE, body.len(), &body);

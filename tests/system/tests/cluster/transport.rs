@@ -39,6 +39,7 @@ fn read(key: &'static str) -> Vec<u8> {
         epoch: 1,
         budget_ms: 20_000,
         bulk: false,
+        to: None,
         operations: vec![Operation::Read(Read::new(1, key.into()))],
     })
 }
