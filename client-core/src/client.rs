@@ -615,8 +615,10 @@ impl Client {
         }
     }
 
-    /// Sends a GET to one node over a dedicated connection, and returns the body of a success.
+    /// Fetches a node's report over a dedicated connection.
     async fn ask(&self, address: &str, path: &str) -> std::result::Result<Bytes, SendFailure> {
+        let refused = |error| SendFailure::Rejected(error, None);
+        self.check_unscoped().map_err(refused)?;
         let (status, body) = self.ask_any(address, path, PROBE_MAX).await?;
         connection::accepted(status, body)
     }

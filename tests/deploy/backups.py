@@ -20,7 +20,17 @@ from urllib.parse import urlencode
 import annulet
 import annulet.sync
 
-from harness import PATIENCE, Cluster, execute, lay_out, reserve_port, running, substitute, wait_for
+from harness import (
+    PATIENCE,
+    Cluster,
+    check_no_refusals,
+    execute,
+    lay_out,
+    reserve_port,
+    running,
+    substitute,
+    wait_for,
+)
 
 MIB = 1 << 20
 KEY_ID = "backup-test"
@@ -74,7 +84,7 @@ class S3:
 
 
 @contextmanager
-def minio(program, root, certs=None):
+def minio(program, root, certs=None, host="127.0.0.1"):
     """Starts MinIO with the bucket `backups`. With `certs`, it serves TLS as the peer `s3`."""
     (root / "certs").mkdir(parents=True)
     ports = ExitStack()
@@ -91,7 +101,7 @@ def minio(program, root, certs=None):
         "MINIO_BROWSER": "off",
     }
     command = [program, "server", str(root / "data"), "--certs-dir", str(root / "certs")]
-    command += ["--address", f"127.0.0.1:{s3.port}"]
+    command += ["--address", f"{host}:{s3.port}"]
     with ports, running(command, root / "log", env) as process:
 
         def created():
@@ -148,6 +158,8 @@ def cluster(build, root, nodes, value_bytes_max=None):
     with Cluster(build, root) as started:
         started.start(*started.addresses)
         yield started
+    for log in root.glob("node-*/server.err"):
+        check_no_refusals(log.read_text())
 
 
 def connect(nodes):

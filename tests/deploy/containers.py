@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import PATIENCE, ROOT, Build, execute, reserve_port, running
+from harness import PATIENCE, ROOT, Build, check_no_refusals, execute, reserve_port, running
 
 CHART = str(ROOT / "deploy/helm/annulet")
 # The machine's disk may be small or nearly full.
@@ -37,7 +37,10 @@ class Container:
 
 
 class Engine:
-    """Stands in for the container runtime and its network. Leaving `with` kills all processes."""
+    """Stands in for the container runtime and its network.
+
+    Leaving `with` kills all processes, and fails if a node has refused a request.
+    """
 
     def __init__(self, build: Build, root: Path, addresses: Iterable[str]) -> None:
         self.build = build
@@ -49,8 +52,11 @@ class Engine:
     def __enter__(self) -> Engine:
         return self
 
-    def __exit__(self, *_raised: object) -> None:
+    def __exit__(self, raised: object, *_details: object) -> None:
         self._resources.close()
+        if raised is None:
+            for log in self.root.glob("*.err"):
+                check_no_refusals(log.read_text())
 
     def _reserve(self) -> str:
         return f"127.0.0.1:{reserve_port(self._resources)}"
@@ -137,6 +143,10 @@ def check_redis(engine: Engine, address: str, ca: Path, tokens: Path) -> None:
     ):
         connection.sendall(f"GET r\r\nAUTH default {password}\r\nSET r v\r\n".encode())
         lines = [replies.readline() for _ in range(3)]
+        connection.sendall(b"INFO memory\r\n")
+        info = replies.read(int(replies.readline()[1:]))
+    # The guide's certificate is scoped.
+    assert b"maxmemory_policy:" in info and b"used_memory" not in info, info
     assert [line.split()[0] for line in lines] == [b"-NOAUTH", b"+OK", b"+OK"], lines
 
 

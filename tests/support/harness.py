@@ -93,6 +93,12 @@ def running(
         process.wait()
 
 
+def check_no_refusals(log: str) -> None:
+    """Fails if a node's log has a request that the node refused."""
+    refusals = [line for line in log.splitlines() if "refused a request" in line]
+    assert not refusals, refusals
+
+
 def await_output(process: subprocess.Popen[bytes], log: Path, marker: str) -> list[Any]:
     """Waits until a process from `running` prints `marker`, and returns its JSON lines."""
 

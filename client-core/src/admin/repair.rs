@@ -117,7 +117,24 @@ impl Client {
         }
     }
 
+    /// Whether its certificate is limited to some buckets, and so gets no reports from the nodes.
+    /// Not a stable API.
+    #[doc(hidden)]
+    pub fn is_scoped(&self) -> bool {
+        self.shared().dialer.is_scoped()
+    }
+
+    /// Gives the nodes' answer to a request for a report, which they would log as a refusal.
+    pub(crate) fn check_unscoped(&self) -> Result<()> {
+        if !self.is_scoped() {
+            return Ok(());
+        }
+        let why = "a node's reports require role client or admin, but this certificate is scoped";
+        Err(Error::new(ErrorKind::Unauthorized, why))
+    }
+
     async fn ask_repair(&self, id: NodeId, address: &str) -> Result<RepairReport> {
+        self.check_unscoped()?;
         let asking = async {
             let mut connection = self.connect_to(address).await.map_err(failed)?;
             report(&mut connection, id).await

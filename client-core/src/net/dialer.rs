@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ pub(crate) struct Dialer {
     tls: ArcSwap<ClientConfig>,
     /// How often `tls` was replaced.
     renewals: AtomicU64,
+    is_scoped: AtomicBool,
     /// What the files held last. Locked while they are read.
     credentials: Arc<tokio::sync::Mutex<Option<Credentials>>>,
     /// Present while a seed has answered and no advertised address has.
@@ -45,6 +46,7 @@ impl Dialer {
         let tls = credentials.config()?;
         Ok(Self {
             address_map: address_map.into_iter().collect(),
+            is_scoped: credentials.is_scoped().into(),
             credentials: Arc::new(Some(credentials).into()),
             ..Self::with_tls(tls)
         })
@@ -57,6 +59,7 @@ impl Dialer {
             resolver: Resolver::default(),
             tls: ArcSwap::new(tls),
             renewals: AtomicU64::new(0),
+            is_scoped: AtomicBool::new(false),
             credentials: Arc::default(),
             only_seed: Mutex::default(),
         }
@@ -239,6 +242,11 @@ impl Dialer {
         self.resolver.awaited().or_else(only_seed)
     }
 
+    /// Whether its certificate is limited to some buckets.
+    pub(crate) fn is_scoped(&self) -> bool {
+        self.is_scoped.load(Ordering::Relaxed)
+    }
+
     /// How often the credentials have changed. A connection from before a change is replaced,
     /// because nodes refuse its requests once its certificate expires.
     pub(crate) fn renewals(&self) -> u64 {
@@ -269,6 +277,7 @@ impl Dialer {
         if read != *last {
             *last = read;
             self.tls.store(last.config()?);
+            self.is_scoped.store(last.is_scoped(), Ordering::Relaxed);
             self.renewals.fetch_add(1, Ordering::Release);
             tracing::info!("loaded renewed certificates");
         }

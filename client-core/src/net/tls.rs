@@ -43,6 +43,17 @@ impl Credentials {
         })
     }
 
+    /// Whether the certificate has a name `annulet://CLUSTER/scoped/NAME`.
+    pub(crate) fn is_scoped(&self) -> bool {
+        let chain = self.cert.certificates().unwrap_or_default();
+        let leaf = chain.first().map(webpki::EndEntityCert::try_from);
+        let is_scoped = |uri: &str| {
+            let path = uri.strip_prefix("annulet://");
+            path.and_then(|path| path.split('/').nth(1)) == Some("scoped")
+        };
+        matches!(leaf, Some(Ok(leaf)) if leaf.valid_uri_names().any(is_scoped))
+    }
+
     /// TLS 1.3 with these credentials. It has its own session cache, because a resumed session
     /// keeps the certificate with which it began.
     ///

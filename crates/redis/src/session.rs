@@ -66,6 +66,8 @@ pub struct Size {
     pub bytes: u64,
     pub bytes_max: Option<u64>,
     pub evicts: bool,
+    /// The gateway may not ask for `keys` and `bytes`.
+    pub is_hidden: bool,
 }
 
 /// Work for the cluster. `W` is the state of a watched key.

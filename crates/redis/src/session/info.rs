@@ -49,10 +49,11 @@ pub(super) fn info(wanted: &[Bytes], host: &dyn Host) -> Reply {
         status.accepted, status.commands
     );
     let (bytes_max, policy) = memory_limit(host);
+    let known = |size: &Size| (!size.is_hidden).then_some(size.bytes);
+    let used: Option<u64> = status.sizes.iter().map(known).sum();
     let memory = format!(
-        "used_memory:{}\nmaxmemory:{bytes_max}\nmaxmemory_policy:{policy}\n\
-         number_of_cached_scripts:{}\n",
-        status.sizes.iter().map(|size| size.bytes).sum::<u64>(),
+        "{}maxmemory:{bytes_max}\nmaxmemory_policy:{policy}\nnumber_of_cached_scripts:{}\n",
+        used.map_or(String::new(), |used| format!("used_memory:{used}\n")),
         host.scripts().map_or(0, |cache| cache.len()),
     );
     // Tools require all three fields, but the cluster does not count expiry times.

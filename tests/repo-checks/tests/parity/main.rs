@@ -182,6 +182,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "find_bucket",
             "hints",
             "is_node_ready",
+            "is_scoped",
             "mark_bulk",
             "members",
             "move_bucket_ignoring_space",
