@@ -237,6 +237,10 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
             "check the bucket's usage with `annulet bucket list`"
         }
         ErrorKind::Overloaded => "retry later with lower concurrency",
+        // The client's role is not the cause, and the message has its own advice.
+        ErrorKind::Unauthorized if error.message().contains("the node's certificate") => {
+            return None;
+        }
         ErrorKind::Unauthorized => {
             "use a profile whose certificate has the required role and bucket access; `annulet \
              cert` issues certificates"

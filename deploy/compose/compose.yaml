@@ -1,4 +1,5 @@
-# Three nodes on one Docker host. Before the first start, run these commands in this directory:
+# Three nodes on one Docker host, for Compose 2 or newer. Before the first start, run these commands
+# in this directory:
 #
 #   annulet init kv-1 kv-2 kv-3
 #   chmod 700 cluster && chmod -R a+rX cluster/servers
@@ -12,6 +13,8 @@ x-container: &container
   image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.7.0}
   restart: unless-stopped
   stop_grace_period: 30s
+  # Docker's default driver never rotates its files.
+  logging: {driver: local}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -17,7 +17,7 @@ from containers import (
     member_ids,
     wait_arguments,
 )
-from harness import ROOT, execute, wait_for
+from harness import ROOT, await_output, execute, running, wait_for
 
 
 def container(service, name, engine):
@@ -77,6 +77,7 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
     first, every = services(), services("--profile", "scale-out")
     version = current.run("--version").stdout.split()[1]
     assert {service["image"] for service in every.values()} == {f"annulet:{version}"}
+    assert {service["logging"]["driver"] for service in every.values()} == {"local"}
     assert len({service["ports"][0]["published"] for service in every.values()}) == 4
 
     addresses = [*(f"{name}:7400" for name in every), "gateway:7480", "gateway:6379"]
@@ -113,3 +114,40 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
             execute(["sh", "-c", re.findall("echo 'COMPOSE_PROFILES.*", text)[0]], cwd=tmp_path)
         assert services().keys() == {*every, "gateway"}
         check_gateway(services()["gateway"], engine, cli)
+
+
+def test_an_application_reaches_the_development_container(current, tool, tmp_path: Path):
+    page = (ROOT / "docs/operations/containers.md").read_text()
+    file = tmp_path / "compose.yaml"
+    file.write_text(re.findall(r"(?s)```yaml\n(.*?)```", page)[0])
+    config = execute([tool("docker-compose"), "--file", file, "config", "--format", "json"])
+    store, app = (json.loads(config.stdout)["services"][name] for name in ["annulet", "app"])
+    image = (ROOT / "deploy/image/Containerfile").read_text()
+    (written,), (read,) = store["volumes"], app["volumes"]
+    assert f"USER {app['user']}\n" in image and f"WORKDIR {written['target']}\n" in image
+    assert written["source"] == read["source"]
+
+    volume, log = tmp_path / "volume", tmp_path / "dev"
+    volume.mkdir()
+    dev = current.command("--json", *store["command"], "--port", 0)
+    with running(["env", "--chdir", volume, *dev], log, current.env()) as process:
+        advertised = await_output(process, log, '"ready"')[0]["address"]
+        execute(current.command("health"), current.env(), cwd=volume)
+        # Another loopback address stands for the container's.
+        container = advertised.replace("127.0.0.1", "127.0.0.2")
+        env = current.env() | {
+            "ANNULET_PROFILE": app["environment"]["ANNULET_PROFILE"].replace(
+                read["target"], str(volume), 1
+            )
+        }
+        address_map = app["environment"]["ANNULET_ADDRESS_MAP"].replace("annulet:7400", container)
+        address_map = address_map.replace("127.0.0.1:7400", advertised)
+        execute(current.command("put", "k", "v"), env | {"ANNULET_ADDRESS_MAP": address_map})
+
+        (volume / ".annulet/view.cache").unlink(missing_ok=True)
+        by_name = execute(current.command("get", "k"), env | {"ANNULET_SEEDS": container}, None)
+        assert "address map" in by_name.stderr and "role" not in by_name.stderr, by_name.stderr
+        process.terminate()
+        process.wait()
+    # In the application's container, nothing listens at the profile's address.
+    assert "address map" in execute(current.command("get", "k"), env, None).stderr

@@ -3,17 +3,19 @@
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::output;
+use annulet::Profile;
 use clap::Args;
 use serde_json::json;
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct HealthArgs {
     /// HOST:PORT of a node or gateway, or http://HOST:PORT for a gateway without TLS. Defaults to
-    /// `listen` in the configuration file, or else 127.0.0.1:7400
+    /// `listen` in the configuration file, then to the first node of `annulet dev` in this
+    /// directory, and then to 127.0.0.1:7400
     #[arg(env = "ANNULET_SERVER_LISTEN")]
     address: Option<String>,
     /// Configuration file of the node, which need not exist
@@ -23,6 +25,7 @@ pub(crate) struct HealthArgs {
 
 const HELP: &str = "Exits with 0 if the node or gateway is ready, and with 1 otherwise. It needs \
     no profile, sends no credentials, and does not verify the certificate.";
+const DEV_PROFILE: &str = ".annulet/profile.toml";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:7400";
 /// A gateway takes up to five seconds to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,10 +36,15 @@ pub(crate) async fn run(args: HealthArgs, common: &Common) -> Result<Exit, Failu
         let table: toml::Table = std::fs::read_to_string(&args.config).ok()?.parse().ok()?;
         Some(table.get("listen")?.as_str()?.to_owned())
     };
+    let dev = || {
+        let profile = Profile::load(Path::new(DEV_PROFILE)).ok()?;
+        profile.seeds.into_iter().next()
+    };
     let address = args
         .address
         .filter(|one| !one.is_empty())
-        .or_else(configured);
+        .or_else(configured)
+        .or_else(dev);
     let url = url(address.as_deref().unwrap_or(DEFAULT_ADDRESS));
     let (is_ready, state) = probe(&url).await.unwrap_or_else(|error| {
         let causes = std::iter::successors(Some(&error as &dyn Error), |&one| one.source());

@@ -219,7 +219,15 @@ impl Shared {
 
 fn unreachable(why: &str) -> Error {
     let advice = "check that its nodes are running, or correct the profile's `seeds`";
-    let why = format!("the cluster cannot be reached: {why}: {advice}");
+    let is_loopback = ["127.0.0.1:", "localhost:"]
+        .iter()
+        .any(|at| why.contains(at));
+    let elsewhere = if is_loopback && !why.contains("address map") {
+        "; if they run in another container, set an address map (ANNULET_ADDRESS_MAP)"
+    } else {
+        ""
+    };
+    let why = format!("the cluster cannot be reached: {why}: {advice}{elsewhere}");
     Error::new(ErrorKind::Unavailable, why).with_reason(Reason::Unreachable)
 }
 

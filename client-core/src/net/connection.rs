@@ -440,6 +440,11 @@ fn unauthorized(why: &str) -> SendFailure {
         Some((_, cause)) if is_foreign(cause) => {
             format!("{why}: the client's CA did not issue the node's certificate; {PROFILE}")
         }
+        Some((_, cause)) if cause.contains("not valid for name") => format!(
+            "{why}: the node's certificate does not name this host; use the address that the node \
+             advertises, with an address map (ANNULET_ADDRESS_MAP) if it is reached at another, \
+             or add the host to that certificate"
+        ),
         Some(_) => format!(
             "{why}: the node's certificate is at fault, not the client's; renew it on that node, \
              or check this machine's clock and the node's address"

@@ -72,6 +72,12 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
     {
         output::note("warning: add --listen 0.0.0.0 to serve clients outside this container");
     }
+    if args.redis.is_some() && args.listen.is_some_and(|ip| !ip.is_loopback()) && !common.json {
+        output::note(
+            "warning: the Redis listener has no password, so it stays on loopback, which a \
+             published port cannot reach; run `annulet gateway` for other containers",
+        );
+    }
     let redis = match &args.redis {
         Some(address) => Some(LocalRedis::bind(address).await?),
         None => None,
