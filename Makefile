@@ -31,7 +31,7 @@ by_part = $(if $(filter first,$(TIER)),$(1),$(if $(filter rest,$(TIER)),$(2),$(3
 
 # The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
 # packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
-NEEDS_FULL := packages optimised test-packages test-deploy
+NEEDS_FULL := packages optimised test-packages test-deploy test-kubernetes
 NATIVE := $(if $(filter $(NEEDS_FULL),$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
 
 # How much our crates are optimised. They compile twice as fast at level 0, which is enough for the
@@ -218,7 +218,12 @@ PACKAGE_TESTS := tests/deploy/packages
 .PHONY: test-deploy
 test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S3, with real tools
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/deploy \
-	    --ignore $(PACKAGE_TESTS)
+	    --ignore $(PACKAGE_TESTS) --ignore tests/deploy/kubernetes
+
+.PHONY: test-kubernetes
+test-kubernetes: python-module ## The Helm chart on a real one-node Kubernetes, as root
+	ANNULET_BIN=$(BUILT)/annulet PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@ scripts/kubernetes.sh \
+	    scripts/python.sh run pytest tests/deploy/kubernetes
 
 # The same packages as `make packages`, around the binaries of the tests.
 .PHONY: test-packages

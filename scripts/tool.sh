@@ -20,18 +20,22 @@ libraries=() probe=()
 own=false
 
 case $program in
-buildah | chromium | lintian | mmdebstrap | zstd) source=debian package=$program ;;
+buildah | chromium | iptables | lintian | mmdebstrap | runc | zstd) source=debian package=$program ;;
 aarch64-linux-gnu-gcc)
     source=debian package=gcc-aarch64-linux-gnu libraries=(libc6-dev-arm64-cross)
     ;;
 ip) source=debian package=iproute2 ;;
+/usr/lib/cni/ptp) source=debian package=containernetworking-plugins ;;
 age | age-keygen) source=debian package=age ;;
 etcd) source=debian package=etcd-server ;;
 # Installing this package would register an emulator with the kernel.
 qemu-aarch64-static) source=unpacked package=qemu-user-static ;;
 # Installing this package would start a system service.
 prometheus | promtool) source=unpacked package=prometheus ;;
-actionlint | cargo-deny | cargo-nextest | docker-compose) source=conda package=$program ;;
+containerd) source=unpacked package=containerd ;;
+actionlint | cargo-deny | cargo-nextest | coredns | docker-compose) source=conda package=$program ;;
+# This package has the other programs of Kubernetes too.
+kube-apiserver) source=conda package=kubernetes=1.34 ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
 llvm-profdata-*) source=conda package=llvm-tools-${program##*-} ;;
