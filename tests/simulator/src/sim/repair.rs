@@ -1,7 +1,8 @@
 //! The marks and fingerprints of simulated nodes, and the steps that maintain them.
 
+use super::corruption::corrupt;
 use super::server::Server;
-use super::world::World;
+use super::world::{HASTY, SIBLINGS, World};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::Operation;
 use annulet_protocol::repair::RepairQuestion;
@@ -50,12 +51,16 @@ impl World {
         let store = &self.servers[server].store;
         let records = store.entries(Family::Records);
         let mut wrong = Fingerprints::load(store).0.mismatches(&records);
-        // A node cannot know of a flipped bit before it reads the record.
-        let corrupt = records
-            .iter()
-            .filter(|(key, entry)| Digest::of(key, entry).is_err());
-        for (_, bucket, _) in corrupt.filter_map(|(key, _)| parse_storage_key(key)) {
-            wrong.retain(|range| range.bucket != bucket);
+        // A node cannot know of a flipped bit before it reads the record, and it postpones the
+        // purge of siblings whose values it cannot read.
+        for (storage_key, entry) in &records {
+            if let Some((_, bucket, key)) = parse_storage_key(storage_key)
+                && wrong.iter().any(|range| range.bucket == bucket)
+                && (Digest::of(storage_key, entry).is_err()
+                    || matches!(bucket, SIBLINGS | HASTY) && corrupt(store, bucket, key, storage_key))
+            {
+                wrong.retain(|range| range.bucket != bucket);
+            }
         }
         if !wrong.is_empty() {
             let why = format!("node {server} loads stale fingerprints of {wrong:?}");
