@@ -1,7 +1,7 @@
 //! Whether the gateway can reach the cluster.
 //!
-//! One ready node of its view is enough. A lost quorum affects all gateways alike, and taking them out of a
-//! load balancer would also cut off the keys that are still available.
+//! One ready node of its view is enough. A lost quorum affects all gateways alike, and taking them
+//! out of a load balancer would also cut off the keys that are still available.
 
 use annulet::{Client, Error, ErrorKind, Result};
 use futures_util::FutureExt;

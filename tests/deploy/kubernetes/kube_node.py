@@ -40,7 +40,7 @@ def write_json(path, value):
 def isolate(root):
     """Creates the node's network, and redirects what Kubernetes writes outside its directories."""
     assert os.environ.get("ANNULET_IMAGE"), "run this with `make test-kubernetes`"
-    assert not json.loads(run("ip --json link show up")), "the network namespace must be new"
+    assert not run("ip link show up"), "the network namespace must be new"
     run("mount --make-rshared /")
     run("mount -t tmpfs tmpfs /run")
     for name in KERNEL_SETTINGS:

@@ -151,10 +151,13 @@ def operate(operator, client, endpoint):
     return saved
 
 
-def test_no_write_is_lost_from_the_install_to_a_restore(current, tmp_path):
+def test_no_write_is_lost_from_the_install_to_a_restore(current, tool, tmp_path):
     values = tmp_path / "values.json"
     values.write_text(json.dumps(VALUES))
-    with kubernetes(tmp_path / "node"), minio("minio", tmp_path / "s3", host="0.0.0.0") as s3:
+    with (
+        kubernetes(tmp_path / "node"),
+        minio(tool("minio"), tmp_path / "s3", host="0.0.0.0") as s3,
+    ):
         operator = Operator(current, tmp_path)
         registry = "--set image.repository=registry.example.net/annulet"
         operator.follow("kubernetes.md", "Install", [(registry, f"--values {values}")])
@@ -165,7 +168,7 @@ def test_no_write_is_lost_from_the_install_to_a_restore(current, tmp_path):
                 return operator.redis(command) == reply
 
         wait_for("the gateway's Service", lambda: answers("PING", b"+PONG"))
-        with annulet.sync.connect(tmp_path / "certs/web.toml") as client:
+        with annulet.sync.connect(profile=tmp_path / "certs/web.toml") as client:
             endpoint = f"http://{NODE}:{s3.port}"
             saved = operate(operator, client, endpoint)
 

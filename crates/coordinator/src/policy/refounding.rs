@@ -1,8 +1,8 @@
 //! Decides whether a client follows a cluster that was founded again.
 //!
 //! Such a cluster has the old one's id, which comes from its CA, but its epochs and bucket numbers
-//! start again. Its hash seed tells it apart. Silence is no evidence: during an outage, a stray node
-//! would otherwise win the clients, acknowledge their writes and grant locks that are held.
+//! start again. Its hash seed tells it apart. Silence is no evidence: during an outage, a stray
+//! node would otherwise win the clients, acknowledge their writes and grant locks that are held.
 
 use annulet_protocol::view::View;
 
