@@ -120,11 +120,14 @@ async fn node_whose_store_fails_acknowledges_nothing_and_exits() {
     assert_eq!(caller.operations(vec![get("a")]).await.len(), 1);
     store.break_down();
     let body = codec::encode(&request(vec![put("a", "1")]));
-    let got = caller.post("/v1/ops", body).await;
-    assert_eq!(
-        (got.status, got.failure().kind),
-        (500, FailureKind::Internal)
-    );
+    let request = caller.request("POST", "/v1/ops", body.into());
+    // The node may close the connection before it has answered.
+    if let Ok(got) = caller.send(request).await {
+        assert_eq!(
+            (got.status, got.failure().kind),
+            (500, FailureKind::Internal)
+        );
+    }
     let error = server.ended().await.unwrap_err();
     assert!(
         matches!(&error, ServerError::StoreFailed(why) if why.contains("no disk")),
