@@ -13,6 +13,7 @@
 mod slot;
 
 use crate::storage::Entry;
+use annulet_replica::storage::layout;
 use annulet_replica::storage::{Batch, Change, Family};
 use bytes::{Bytes, BytesMut};
 use quick_cache::unsync::Cache;
@@ -164,8 +165,10 @@ impl RecordCache {
                     let hash = hash(family, key);
                     let mut shard = write(self.shard(hash));
                     *shard.open.entry(hash).or_default() += 1;
-                    // Large values are cached only once they are read.
-                    if keeps && family == Family::Records {
+                    // Large values are cached only once they are read. So are purged and evicted
+                    // keys, which would displace live ones.
+                    let is_live = entry.is_some_and(|entry| !layout::is_gone(entry));
+                    if keeps && is_live && family == Family::Records {
                         shard.put(hash, family, key, entry)
                     } else {
                         drop(shard.slots.remove(&hash))
@@ -300,7 +303,9 @@ mod tests {
         assert_eq!(read(&cache, "a", None), (Ok(Some("4".into())), false));
         assert_eq!(read(&cache, "b", None), (Ok(Some("3".into())), false));
         write(&cache, vec![Change::Delete(Family::Records, "a".into())]);
-        assert_eq!(read(&cache, "a", Some("4")), (Ok(None), false));
+        assert_eq!(read(&cache, "a", None), (Ok(None), true), "a purged key");
+        write(&cache, vec![put("b", "\x01\x10 an evicted value's header")]);
+        assert_eq!(read(&cache, "b", None), (Ok(None), true));
         let unkept = cache.read(Family::Records, &["c".into()], false, |_| vec![Ok(None)]);
         assert_eq!(unkept, vec![Ok(None)]);
         assert_eq!(read(&cache, "c", Some("5")), (Ok(Some("5".into())), true));

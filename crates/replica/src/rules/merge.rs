@@ -173,7 +173,12 @@ impl Replica {
             || current
                 .is_none_or(|stored| record.head.freshness(&stored.head) == Ordering::Greater);
         if fresher && *gone {
-            put_gone(key, record.head, draft);
+            // A needless delete would be written and compacted too.
+            if current.is_some_and(|stored| matches!(stored.value, StoredValue::Separate(_))) {
+                draft.remove_value(key);
+            }
+            let (head, value) = (record.head, StoredValue::Gone);
+            draft.put_head(key, Stored { head, value });
         } else if fresher {
             if fault!(self, TombstoneDropped) && record.head.kind == Kind::Tombstone {
                 draft.remove(key)

@@ -1,7 +1,7 @@
-//! An index of the values in those ranges of a cache that hold mostly headers.
+//! An index of the values in the ranges of a cache, from which eviction takes its samples.
 //!
-//! Each eviction leaves a header until the purge. In a small and busy cache, or while a node is
-//! down, a scan would read hundreds of them for each value that it samples.
+//! A scan would read every value that it samples. Each eviction also leaves a header until the
+//! purge, and in a small and busy cache, or while a node is down, there are hundreds per value.
 //!
 //! The evictor fills the index from its scans, and writes keep it current. The two can race, so it
 //! is only a guide: a victim is read before it is evicted, which corrects a wrong entry, and a
@@ -21,7 +21,8 @@ use std::ops::Bound;
 const BYTES_MAX: usize = 64 << 20;
 /// The memory of an entry, without its key.
 const ENTRY_BYTES: usize = 80;
-/// A range is indexed from this many records for each value, until it has half as many.
+/// Most of the memory is kept for ranges with at least this many records for each value, so that
+/// a large cache cannot take it from those whose limit depends on it.
 const RECORDS_PER_VALUE: u64 = 4;
 /// A smaller range is cheap to scan.
 const RECORDS_MIN: u64 = 64;
@@ -86,12 +87,14 @@ impl Residents {
         totals: &Totals,
         after: &[u8],
     ) -> Option<Vec<(Bytes, Resident)>> {
-        let needed = RECORDS_MIN.max(totals.keys * RECORDS_PER_VALUE);
         // The last quarter is for the growth of the indexed ranges.
-        let fits = self.bytes + totals.keys as usize * ENTRY_BYTES <= BYTES_MAX / 4 * 3;
-        if totals.entries < needed / 2 {
+        let has_many_headers = totals.entries >= totals.keys * RECORDS_PER_VALUE;
+        let room = BYTES_MAX / 4 * if has_many_headers { 3 } else { 1 };
+        if totals.entries < RECORDS_MIN / 2 {
             self.remove(range);
-        } else if totals.entries >= needed && fits {
+        } else if totals.entries >= RECORDS_MIN
+            && self.bytes + totals.keys as usize * ENTRY_BYTES <= room
+        {
             self.ranges.entry(range).or_default();
         }
         let values = self.ranges.get(&range);
@@ -167,6 +170,17 @@ mod tests {
         assert_eq!(listed(&mut index, 1, 100), Some(vec![1]));
         index.correct(RANGE, b"deleted", value(1), None);
         assert_eq!(listed(&mut index, 1, 100), None);
+    }
+
+    #[test]
+    fn ranges_without_many_headers_are_indexed_but_leave_room_for_the_others() {
+        let is_indexed = |keys: usize, per_value: u64| {
+            let mut index = Residents::default();
+            listed(&mut index, keys as u64, keys as u64 * per_value);
+            !index.ranges.is_empty()
+        };
+        let half = BYTES_MAX / 2 / ENTRY_BYTES;
+        assert!(is_indexed(1_000, 1) && !is_indexed(half, 1) && is_indexed(half, 4));
     }
 
     #[test]

@@ -238,6 +238,11 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     Ok(Stored { head, value })
 }
 
+/// Whether an entry looks like an `lww` header whose value was dropped. It verifies nothing.
+pub fn is_gone(entry: &[u8]) -> bool {
+    matches!(entry, [FORMAT_LWW, flags, ..] if flags & VALUE_GONE != 0)
+}
+
 /// Decodes the separate value of `version`.
 ///
 /// # Errors
