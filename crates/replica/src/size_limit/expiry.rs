@@ -8,6 +8,7 @@ use crate::repair::anti_entropy::Local;
 use crate::repair::sweep::{Cutoff, Found, STRONG_BYTES_MIN};
 use crate::rules::RequestContext;
 use crate::storage::Store;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::repair::RangeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,6 +18,8 @@ pub const KEPT_MS: u64 = 10_000;
 const PASS_MS: u64 = 2_000;
 /// The same while space is not short.
 pub const ROUTINE_PASS_MS: u64 = 60_000;
+/// The purge may keep an expired value longer by this fraction: 15 minutes by default.
+const PURGE_LAG_DIVISOR: u64 = 4;
 /// A step ends after about this many records.
 const STEP: usize = 1_024;
 
@@ -66,11 +69,14 @@ impl ExpirySearch {
             kept_ms: kept_ms.min(KEPT_MS),
             strong_bytes_min: 0,
         };
-        self.search(local, is_short, cutoff, PASS_MS)
+        self.search(local, is_short, cutoff, PASS_MS, u64::MAX)
     }
 
     /// Searches on in all buckets, for values that expired `kept_ms` ago. Passes start
     /// `pass_ms` apart. One search must use either this method or [`Self::step`].
+    ///
+    /// It skips the ranges whose purge is close behind. Removing a value there would rewrite its
+    /// record for a few minutes, and keep a `strong` key for another grace period.
     pub fn routine_step(
         &mut self,
         local: &Local<'_, impl Store>,
@@ -83,7 +89,10 @@ impl ExpirySearch {
             strong_bytes_min: STRONG_BYTES_MIN,
         };
         let is_wanted = |bucket| local.fingerprints.may_have_expiring(bucket);
-        self.search(local, is_wanted, cutoff, pass_ms)
+        let floor_ms_max = cutoff
+            .until_ms()
+            .saturating_sub(kept_ms / PURGE_LAG_DIVISOR);
+        self.search(local, is_wanted, cutoff, pass_ms, floor_ms_max)
     }
 
     /// The ranges that the passes in progress have yet to search.
@@ -98,6 +107,7 @@ impl ExpirySearch {
         is_wanted: impl Fn(u32) -> bool,
         cutoff: Cutoff,
         pass_ms: u64,
+        floor_ms_max: u64,
     ) -> Option<Found> {
         if self.partitions != local.partitions() {
             *self = Self::default();
@@ -112,7 +122,8 @@ impl ExpirySearch {
                 .iter()
                 .map(|bucket| bucket.number);
             let wanted: BTreeSet<_> = buckets.filter(|bucket| is_wanted(*bucket)).collect();
-            self.start_passes(local, |bucket| wanted.contains(&bucket), cutoff.until_ms());
+            let is_wanted = |bucket| wanted.contains(&bucket);
+            self.start_passes(local, is_wanted, cutoff.until_ms(), floor_ms_max);
         }
         let mut pass = self.passes.pop_front()?;
         let mut found = Found::default();
@@ -149,6 +160,7 @@ impl ExpirySearch {
         local: &Local<'_, S>,
         is_wanted: impl Fn(u32) -> bool,
         until_ms: u64,
+        floor_ms_max: u64,
     ) {
         self.searched
             .retain(|range, _| is_wanted(range.bucket) && local.totals(*range).is_some());
@@ -156,6 +168,10 @@ impl ExpirySearch {
         for (bucket, mut share) in Share::all(local, |bucket| is_wanted(bucket) && is_idle(bucket))
         {
             share.ranges.retain(|range| {
+                let (from, _) = KeyHash::token_range(range.partition, self.partitions);
+                if local.context.marks.at(bucket, from).floor.millis() > floor_ms_max {
+                    return false;
+                }
                 let Some(totals) = local.totals(*range) else {
                     return true;
                 };

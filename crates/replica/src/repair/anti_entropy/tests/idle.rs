@@ -1,6 +1,7 @@
 //! Buckets in which nothing changes cost neither comparisons nor reads.
 
 use super::*;
+use crate::repair::sweep::Found;
 use crate::size_limit::expiry::ExpirySearch;
 
 const BUCKETS: u32 = 20;
@@ -113,5 +114,27 @@ fn the_routine_search_reads_only_ranges_with_a_ttl_that_may_have_expired() {
         let tasks = steps.map(|found| Vec::from_iter(found.tasks.into_iter().map(Mutation::Task)));
         let removed: Vec<_> = tasks.map(|tasks| cluster.decide(1, &tasks).len()).collect();
         assert_eq!(removed, expected);
+    }
+}
+
+#[test]
+fn the_routine_search_leaves_a_value_to_a_purge_that_is_close_behind() {
+    const KEPT_MS: u64 = 100_000;
+    for (lag_ms, expected) in [(KEPT_MS / 8, 0), (KEPT_MS / 2, 1)] {
+        let mut cluster = idle_cluster();
+        cluster.put(&[1], (LWW, "brief"), Some("v"), Some(1_000));
+        cluster.now_ms += KEPT_MS + 10_000;
+        let marks = Marks {
+            floor: Stamp::at(cluster.now_ms - KEPT_MS - lag_ms),
+            ..Marks::default()
+        };
+        let ring = (KeyHash(0), KeyHash(u64::MAX));
+        cluster.node(1).marks.set(LWW, ring, marks, &mut Vec::new());
+        let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+        let found = |step: Option<Found>| step.map_or(0, |found| found.tasks.len());
+        let routine = ExpirySearch::default().routine_step(&local, KEPT_MS, KEPT_MS);
+        assert_eq!(found(routine), expected);
+        let when_short = ExpirySearch::default().step(&local, |_| true, KEPT_MS);
+        assert_eq!(found(when_short), 1);
     }
 }
