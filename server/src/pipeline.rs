@@ -424,9 +424,9 @@ impl Pipeline {
     /// If the store has failed.
     pub(crate) async fn maintain(&self, flow: Flow, work: Maintenance) -> Result<Progress, Failed> {
         let (reply, done) = oneshot::channel();
-        let turn = self.shared.turn_of(flow);
-        let ahead = self.read_ahead_of_step(flow, &work, turn).await?;
-        let step = Step { work, turn, ahead };
+        let size = Maintenance::step_size(flow, self.shared.turn_of(flow));
+        let ahead = self.read_ahead_of_step(flow, &work, size).await?;
+        let step = Step { work, size, ahead };
         self.shards.send_alone(flow, Alone::Maintain(step, reply))?;
         done.await.map_err(|_| Failed)
     }

@@ -18,9 +18,10 @@ pub mod expiry;
 pub mod recency;
 pub(crate) mod residents;
 
+use crate::fair::Size;
 use crate::rebalance::stream::{current_replicas, is_next_replica};
 use crate::repair::anti_entropy::Local;
-use crate::repair::maintenance::{range_state_in, ranges_of, read};
+use crate::repair::maintenance::{ROUTINE_STEP, range_state_in, ranges_of, read};
 use crate::storage::{Slice, Store};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::NodeId;
@@ -155,7 +156,8 @@ impl Share {
 
     /// Reads on in a range. An unreadable part ends it; the sweep reports the error.
     fn page(&mut self, local: &Local<'_, impl Store>, range: RangeId) -> Slice {
-        let page = read(local.store, local.partitions(), range, &self.after, PAGE);
+        let most = Size::new(PAGE, ROUTINE_STEP.bytes);
+        let page = read(local.store, local.partitions(), range, &self.after, most);
         let page = page.unwrap_or_default();
         let last = page.entries.last().filter(|_| page.cut);
         self.after = last.map(|(key, _)| key.clone()).unwrap_or_default();

@@ -8,10 +8,12 @@
 //! - this file: the trait, and what a worker reads; `plan`: what it asks for
 //! - `runner`: pacing and retries; `activity`: the status
 //! - `shared`: the state that workers share with each other and with the request path
+//! - [`brake`]: holds back the writers that outrun eviction or the purge
 //! - the other modules: the workers
 
 mod activity;
 pub mod anti_entropy;
+pub mod brake;
 pub mod checkpoint;
 pub mod corruption;
 pub mod drain;

@@ -1,28 +1,25 @@
 //! The part of size limits and purging that runs on the request path: it records reads, counts
-//! refusals, and slows writers that outrun eviction or the purge.
+//! refusals, and makes requests wait for the [`brake`].
 
 use crate::clock;
 use crate::metrics::buckets::{BucketMetrics, Series};
+use crate::state::State;
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::message::{Answer, Operation, RefusalKind, Source};
-use annulet_protocol::record::{Kind, Record};
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::record::Record;
 use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::View;
 use annulet_replica::size_limit::Usage;
 use annulet_replica::workers::Shared;
+use annulet_replica::workers::brake::{self, Hold};
 use arc_swap::ArcSwap;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
-
-/// The longest wait of a request. Clients take a node for down after twice as long.
-const WAIT_MAX: Duration = Duration::from_millis(250);
-/// A request waits for at most this fraction of its time.
-const WAIT_DIVISOR: u32 = 4;
 
 /// The meters of the buckets that have a limit.
 #[derive(Debug, Default)]
@@ -30,9 +27,8 @@ pub(crate) struct Meters {
     buckets: ArcSwap<BTreeMap<u32, Arc<Meter>>>,
     /// Wakes eviction after a change of the demand.
     pub(super) demanded: Notify,
-    /// The buckets whose writers outrun the purge.
-    growing: ArcSwap<BTreeSet<u32>>,
-    purged: Notify,
+    /// Wakes the requests that the brake holds.
+    pub(super) eased: Notify,
 }
 
 #[derive(Debug)]
@@ -42,9 +38,6 @@ struct Meter {
     series: Series,
     /// The quota is full, and safe time delays the removal of expired values.
     is_expiry_delayed: AtomicBool,
-    /// The bytes that writers may add until the next measurement.
-    credit: AtomicU64,
-    credited: Notify,
 }
 
 /// The operations of one request that concern buckets with a limit, by bucket.
@@ -54,7 +47,6 @@ struct Demand {
     meter: Arc<Meter>,
     /// The index of each operation, with the key if it reads from an evicting bucket.
     operations: Vec<(usize, Option<KeyHash>)>,
-    put_bytes: u64,
 }
 
 impl Meters {
@@ -82,14 +74,12 @@ impl Meters {
         self.buckets.store(Arc::new(new));
     }
 
-    /// Publishes a measurement, which renews the writers' credit.
+    /// Publishes a measurement.
     pub(super) fn publish(&self, bucket: u32, usage: Usage, is_expiry_delayed: bool) {
         if let Some(meter) = self.buckets.load().get(&bucket) {
             meter.series.set_usage(usage);
             meter.series.evicting.set(meter.limit.evict.into());
             meter.is_expiry_delayed.store(is_expiry_delayed, Relaxed);
-            meter.credit.store(usage.headroom(), Relaxed);
-            meter.credited.notify_waiters();
         }
     }
 
@@ -140,73 +130,45 @@ impl Meters {
             let demand = demands.entry(number).or_insert_with(|| Demand {
                 meter: Arc::clone(meter),
                 operations: Vec::new(),
-                put_bytes: 0,
             });
-            let mut read_key = None;
-            match operation {
-                _ if !meter.limit.evict => {}
-                Operation::Read(read) => read_key = Some(view.hash(number, &read.key)),
-                Operation::Write(put) if put.record.head.kind == Kind::Value && !put.gone => {
-                    demand.put_bytes += (put.key.len() + put.record.value.len()) as u64;
-                }
-                _ => {}
-            }
+            let read_key = match operation {
+                Operation::Read(read) if meter.limit.evict => Some(view.hash(number, &read.key)),
+                _ => None,
+            };
             demand.operations.push((index, read_key));
         }
         (!demands.is_empty()).then_some(Metered(demands))
     }
 
-    /// The time at which a request with this budget proceeds in any case.
-    pub(crate) fn deadline(budget: Duration) -> Instant {
-        clock::now() + WAIT_MAX.min(budget / WAIT_DIVISOR)
-    }
-
-    pub(super) fn set_growing(&self, buckets: BTreeSet<u32>) {
-        self.growing.store(Arc::new(buckets));
-        self.purged.notify_waiters();
-    }
-
-    /// Whether a client's request may add records to a bucket whose writers outrun the purge. The
-    /// later steps of a write are not held up.
-    pub(crate) fn outruns_purge(&self, operations: &[Operation]) -> bool {
-        let growing = self.growing.load();
-        let adds = |operation: &&Operation| match operation {
-            Operation::Write(write) => write.source == Source::FirstHand,
-            other => matches!(other, Operation::Prepare(_) | Operation::AssignDot(_)),
-        };
-        let mut buckets = operations.iter().filter(adds).filter_map(Operation::bucket);
-        !growing.is_empty() && buckets.any(|bucket| growing.contains(&bucket))
-    }
-
-    /// Waits until the purge has caught up with the request's buckets.
-    pub(crate) async fn await_purge(&self, operations: &[Operation], deadline: Instant) {
+    /// Waits until the brake admits a client's request, for a part of its budget at most.
+    pub(crate) async fn await_credit(
+        &self,
+        state: &State,
+        operations: &[Operation],
+        budget: Duration,
+    ) {
+        let wait_ms = brake::wait_max_ms(budget.as_millis() as u64);
+        let deadline = clock::now() + Duration::from_millis(wait_ms);
         loop {
-            let purged = self.purged.notified();
-            if !self.outruns_purge(operations) || timeout_at(deadline.into(), purged).await.is_err()
-            {
+            let eased = self.eased.notified();
+            let Some(hold) = state.workers().admit(operations) else {
                 return;
+            };
+            let delay = match hold {
+                Hold::Purge => Some(state.metrics.repair.write_delay.clone()),
+                Hold::Eviction(bucket) => {
+                    self.demanded.notify_one();
+                    let meters = self.buckets.load();
+                    meters.get(&bucket).map(|m| m.series.write_delay.clone())
+                }
+            };
+            let began = clock::now();
+            let waited = timeout_at(deadline.into(), eased).await;
+            if let Some(delay) = delay {
+                delay.inc_by(clock::since(began).as_secs_f64());
             }
-        }
-    }
-
-    /// Waits until eviction has made room for the request's puts.
-    pub(crate) async fn throttle(&self, workers: &Shared, metered: &Metered, deadline: Instant) {
-        for (bucket, demand) in metered.0.iter().filter(|(_, one)| one.put_bytes > 0) {
-            let meter = &demand.meter;
-            let spend = |credit: u64| (credit > 0).then(|| credit.saturating_sub(demand.put_bytes));
-            loop {
-                let credited = meter.credited.notified();
-                if meter.credit.fetch_update(Relaxed, Relaxed, spend).is_ok() {
-                    break;
-                }
-                self.record_write(workers, *bucket, true);
-                let began = clock::now();
-                let waited = timeout_at(deadline.into(), credited).await;
-                let seconds = clock::since(began).as_secs_f64();
-                meter.series.write_delay.inc_by(seconds);
-                if waited.is_err() {
-                    break;
-                }
+            if waited.is_err() {
+                return;
             }
         }
     }
@@ -243,22 +205,12 @@ impl Meters {
                     (_, None) => {}
                 }
             }
-            if is_written {
-                self.record_write(workers, bucket, false);
+            if is_written && workers.demand.lock().written.insert(bucket) {
+                self.demanded.notify_one();
             }
             meter.series.hits.inc_by(hits);
             meter.series.misses.inc_by(misses);
             meter.series.quota_refusals.inc_by(refusals);
-        }
-    }
-
-    fn record_write(&self, workers: &Shared, bucket: u32, is_starved: bool) {
-        let mut demand = workers.demand.lock();
-        let is_news = demand.written.insert(bucket) || is_starved && !demand.is_starved;
-        demand.is_starved |= is_starved;
-        drop(demand);
-        if is_news {
-            self.demanded.notify_one();
         }
     }
 }
@@ -270,8 +222,6 @@ impl Meter {
             limit,
             series: metrics.series(name),
             is_expiry_delayed: AtomicBool::new(false),
-            credit: AtomicU64::new(u64::MAX),
-            credited: Notify::new(),
         }
     }
 }

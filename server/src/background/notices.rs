@@ -32,7 +32,7 @@ pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
         Notice::Limits => meters.follow(view, &metrics.buckets),
         Notice::Usage(bucket, usage, is_delayed) => meters.publish(bucket, usage, is_delayed),
         Notice::FullQuotas(full) => state.pipeline.ranges().full_quotas.store(full.into()),
-        Notice::Growing(buckets) => meters.set_growing(buckets),
+        Notice::BrakeEased => meters.eased.notify_waiters(),
         Notice::Evicted(bucket, count) => meters.count_evictions(bucket, count),
         _ => {}
     }

@@ -5,7 +5,6 @@ use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
 use crate::background::delegate;
-use crate::background::meters::{Metered, Meters};
 use crate::budget::Budget;
 use crate::clock;
 use crate::metadata::follow;
@@ -345,10 +344,8 @@ async fn work(
     } else {
         meters.begin(&state.view(), &request.operations)
     };
-    let outruns_purge = !is_peer && meters.outruns_purge(&request.operations);
-    if metered.is_some() || outruns_purge {
-        let metered = metered.as_ref();
-        Box::pin(await_removal(state, metered, &request.operations, budget)).await;
+    if !is_peer && state.workers().admit(&request.operations).is_some() {
+        Box::pin(meters.await_credit(state, &request.operations, budget)).await;
     }
     let deadline = arrived + budget;
     let epoch = request.epoch;
@@ -384,26 +381,6 @@ async fn work(
         );
     }
     Ok(answered)
-}
-
-/// Delays writers that outrun eviction or the purge, for a bounded time.
-async fn await_removal(
-    state: &State,
-    metered: Option<&Metered>,
-    operations: &[Operation],
-    budget: Duration,
-) {
-    let meters = &state.background.meters;
-    let deadline = Meters::deadline(budget);
-    if meters.outruns_purge(operations) {
-        let began = clock::now();
-        meters.await_purge(operations, deadline).await;
-        let seconds = clock::since(began).as_secs_f64();
-        state.metrics.repair.write_delay.inc_by(seconds);
-    }
-    if let Some(metered) = metered {
-        meters.throttle(state.workers(), metered, deadline).await;
-    }
 }
 
 #[cfg(test)]

@@ -93,15 +93,15 @@ impl Pipeline {
         &self,
         flow: Flow,
         work: &Maintenance,
-        turn: Size,
+        size: Size,
     ) -> Result<Option<Arc<ReadAhead>>, Failed> {
-        let steps = Vec::from_iter(work.reads_records().then(|| (work.clone(), turn)));
+        let steps = Vec::from_iter(work.reads_records().then(|| (work.clone(), size)));
         self.read_ahead(flow, steps, |shared, store, steps| {
-            let (work, turn) = steps[0].clone();
+            let (work, size) = steps[0].clone();
             let at = shared.snapshot();
             let fingerprints = &shared.parts.ranges.fingerprints;
             let replica = &shared.parts.replica;
-            replica.prefetch_maintenance(store, shared.context(&at), fingerprints, work, turn);
+            replica.prefetch_maintenance(store, shared.context(&at), fingerprints, work, size);
         })
         .await
     }

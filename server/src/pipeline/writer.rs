@@ -12,7 +12,7 @@ use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
 use annulet_replica::fair::{Flow, Size};
 use annulet_replica::rebalance::ownership::OwnershipChange;
-use annulet_replica::repair::maintenance::{Maintenance, Progress};
+use annulet_replica::repair::maintenance::{Maintenance, Progress, ROUTINE_STEP};
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Batch, StoreError};
 use std::sync::atomic::Ordering;
@@ -37,7 +37,7 @@ pub(super) enum Alone {
 /// A step of maintenance, and the reads that were made for it.
 pub(super) struct Step {
     pub(super) work: Maintenance,
-    pub(super) turn: Size,
+    pub(super) size: Size,
     pub(super) ahead: Option<Arc<ReadAhead>>,
 }
 
@@ -205,7 +205,7 @@ impl Writer {
     }
 
     /// New marks are durable before they take effect or are reported.
-    fn maintain(&self, Step { work, turn, ahead }: Step) -> Result<Progress, StoreError> {
+    fn maintain(&self, Step { work, size, ahead }: Step) -> Result<Progress, StoreError> {
         let shared = &*self.shared;
         let parts = &shared.parts;
         let at = shared.snapshot();
@@ -214,7 +214,7 @@ impl Writer {
         let done =
             parts
                 .replica
-                .maintain_within(&store, shared.context(&at), fingerprints, work, turn)?;
+                .maintain_within(&store, shared.context(&at), fingerprints, work, size)?;
         if !done.batch.is_empty() {
             // It is synced soon: a long unsynced tail could tear in the middle, which looks like
             // corruption.
@@ -232,7 +232,7 @@ impl Writer {
         if self.shared.parts.ranges.fingerprints.needs_checkpoint() {
             self.maintain(Step {
                 work: Maintenance::Checkpoint,
-                turn: Size::BATCH,
+                size: ROUTINE_STEP,
                 ahead: None,
             })?;
         }

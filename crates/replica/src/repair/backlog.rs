@@ -68,7 +68,7 @@ impl Allowance {
 impl Backlog {
     /// The reads that each write pays for. They exceed [`GROWTH_DIVISOR`], so that a scan ends
     /// before the next one is due.
-    const READS: u64 = 8;
+    pub(crate) const READS: u64 = 8;
 
     /// Takes the count of the mortal records that writes have added to the bucket.
     pub(crate) fn update(&mut self, added: u64) {

@@ -3,10 +3,11 @@
 //! Each step runs alone between two batches of writes, so the records that it reads cannot change
 //! before its batch is written. A step reads a bounded number of records.
 
+use super::backlog::Backlog;
 use super::digest::Digest;
 use super::fingerprints::{Fingerprints, Previous, Replaced};
 use super::marks::{LocalRangeState, Marks, RangeMarks};
-use crate::fair::{Priority, Size};
+use crate::fair::{Flow, Priority, Size};
 use crate::rules::{Replica, RequestContext, Rescued, Task, load_siblings};
 use crate::storage::layout::{self, register, siblings};
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
@@ -19,15 +20,16 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// The most records that one step reads. Starting on a range counts as [`SEEK`] records.
-pub(crate) const STEP: usize = 1_024;
+/// The most that a routine step reads: records in all, and bytes from one range.
+pub const ROUTINE_STEP: Size = Size::new(1_024, 256 << 10);
+/// The same for a step that writes have paid for.
+pub const PAID_STEP: Size = Size::new(8_192, STEP_BYTES_MAX);
+/// A step ends after this many bytes, including the values that it discards.
+const STEP_BYTES_MAX: usize = 4 << 20;
+/// Starting on a range counts as this many records.
 const SEEK: usize = 8;
 /// The records that a step scans in the time of one write.
 const SCANNED_PER_WRITE: usize = 4;
-/// The most bytes that one step reads from one range.
-pub const STEP_BYTES: usize = 256 << 10;
-/// A step that discards records also reads their values, and ends after this many bytes.
-const DISCARD_BYTES: usize = 4 << 20;
 
 /// Work that [`Replica::maintain`] does in steps.
 #[derive(Clone, Debug, PartialEq)]
@@ -144,6 +146,19 @@ impl Maintenance {
         }
     }
 
+    /// How much a step of this flow may read in its turn. A routine one takes about as long as the
+    /// writes of a turn. A paid one alternates with its bucket's writes, and must keep pace.
+    pub fn step_size(flow: Flow, turn: Size) -> Size {
+        let (times, most) = match flow {
+            Flow::Bucket(_) => (Backlog::READS as usize, PAID_STEP),
+            _ => (SCANNED_PER_WRITE, ROUTINE_STEP),
+        };
+        Size::new(
+            most.records.min(turn.records * times),
+            most.bytes.min(turn.bytes * times),
+        )
+    }
+
     /// Whether its steps may read records.
     pub fn reads_records(&self) -> bool {
         match self {
@@ -229,11 +244,11 @@ impl Replica {
         context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         work: Maintenance,
-        turn: Size,
+        size: Size,
     ) {
         let positions = fingerprints.scan_positions();
         // The step itself reports any error.
-        drop(self.maintain_within(store, context, &positions, work, turn));
+        drop(self.maintain_within(store, context, &positions, work, size));
     }
 
     /// Does one step of maintenance. The caller must write the batch before it decides anything
@@ -248,10 +263,10 @@ impl Replica {
         fingerprints: &Fingerprints,
         work: Maintenance,
     ) -> Result<Maintained, StoreError> {
-        self.maintain_within(store, context, fingerprints, work, Size::BATCH)
+        self.maintain_within(store, context, fingerprints, work, ROUTINE_STEP)
     }
 
-    /// Like [`Self::maintain`], with a step that takes about as long as the writes of a turn.
+    /// Like [`Self::maintain`], with a step of this [size](Maintenance::step_size).
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -261,14 +276,15 @@ impl Replica {
         context: RequestContext<'_>,
         fingerprints: &Fingerprints,
         work: Maintenance,
-        turn: Size,
+        size: Size,
     ) -> Result<Maintained, StoreError> {
         let mut step = Step {
             replica: self,
             store,
             context,
             fingerprints,
-            left: STEP.min(turn.records * SCANNED_PER_WRITE),
+            left: size.records,
+            page_bytes: size.bytes,
             rescued: Rescued::new(),
             done: Maintained::default(),
         };
@@ -287,7 +303,9 @@ impl Replica {
                 step.mark(changes, after)?;
             }
             Maintenance::Tidy => step.tidy(),
-            Maintenance::Checkpoint => fingerprints.checkpoint(STEP_BYTES, &mut step.done.batch),
+            Maintenance::Checkpoint => {
+                fingerprints.checkpoint(ROUTINE_STEP.bytes, &mut step.done.batch)
+            }
             Maintenance::Scan { .. } | Maintenance::Mark { .. } => {}
         }
         step.done.batch.extend(step.rescued.into_batch());
@@ -302,6 +320,8 @@ struct Step<'a, S> {
     fingerprints: &'a Fingerprints,
     /// The records that the step may still read.
     left: usize,
+    /// The most bytes that it reads from one range.
+    page_bytes: usize,
     rescued: Rescued,
     done: Maintained,
 }
@@ -321,7 +341,9 @@ impl<S: Store> Step<'_, S> {
 
     /// The next page of a range. `None`: it cannot be read.
     fn page(&mut self, range: RangeId, after: &[u8]) -> Result<Option<Page>, StoreError> {
-        match read(self.store, self.partitions(), range, after, self.left) {
+        let bytes_left = STEP_BYTES_MAX.saturating_sub(self.done.progress.bytes);
+        let most = Size::new(self.left, self.page_bytes.min(bytes_left));
+        match read(self.store, self.partitions(), range, after, most) {
             Ok(Slice { entries, cut }) => {
                 self.left = self.left.saturating_sub(entries.len() + SEEK);
                 self.done.progress.scanned += entries.len() as u64;
@@ -342,6 +364,7 @@ impl<S: Store> Step<'_, S> {
     fn scan(&mut self, mut ranges: VecDeque<RangeId>) -> Result<(), StoreError> {
         let partitions = self.partitions();
         while self.left > 0
+            && self.done.progress.bytes < STEP_BYTES_MAX
             && let Some(range) = ranges.pop_front()
         {
             let Some((range_state, _)) = self.range_state(range) else {
@@ -532,7 +555,7 @@ impl<S: Store> Step<'_, S> {
                 before,
                 after,
             });
-            if self.done.progress.bytes > DISCARD_BYTES {
+            if self.done.progress.bytes > STEP_BYTES_MAX {
                 self.left = 0;
                 next = Some(Some(key));
                 break;
@@ -589,10 +612,10 @@ pub(crate) fn read(
     partitions: u32,
     range: RangeId,
     after: &[u8],
-    entries_max: usize,
+    most: Size,
 ) -> Result<Slice, StoreError> {
     let (from, until) = KeyHash::token_range(range.partition, partitions);
-    let span = Span::token_range(from, until, entries_max.max(1), STEP_BYTES);
+    let span = Span::token_range(from, until, most.records.max(1), most.bytes.max(1));
     store.range(Family::Records, &span.in_bucket(range.bucket).after(after))
 }
 

@@ -174,6 +174,10 @@ impl Limiter {
                     simulated.map(|(quota, cache)| if limit.evict { cache } else { quota });
                 let max_bytes = simulated.unwrap_or(limit.max_bytes);
                 plan.notify(limited.measure(node, bucket, max_bytes, limit.evict));
+                let headroom = limited.usage.headroom();
+                if limit.evict && node.shared.brake.lock().set_headroom(bucket, headroom) {
+                    plan.notify(Notice::BrakeEased);
+                }
             }
             let usage = limited.usage;
             if is_new_epoch && usage.is_estimate {
@@ -214,7 +218,10 @@ impl Limiter {
         let buckets = view.buckets.iter().map(|bucket| bucket.number);
         self.buckets = buckets.filter(|one| has_limit(*one)).map(limited).collect();
         self.inquiries.follow(view);
+        let evicts = |bucket| view.evicts(bucket);
+        node.shared.brake.lock().retain_evicting(evicts);
         plan.notify(Notice::Limits);
+        plan.notify(Notice::BrakeEased);
     }
 
     fn evict<S>(

@@ -11,7 +11,6 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The size limit of a reply that has one short answer for each operation.
@@ -157,8 +156,8 @@ pub enum Notice {
     Usage(u32, Usage, bool),
     /// The quotas that are full.
     FullQuotas(Vec<FullQuota>),
-    /// The buckets whose writers must wait, because they outrun the purge.
-    Growing(BTreeSet<u32>),
+    /// Writers that [wait](super::Shared::admit) may now be admitted.
+    BrakeEased,
     /// This many values of a bucket were evicted.
     Evicted(u32, u64),
 }

@@ -9,11 +9,11 @@ use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Worker};
 use crate::fair::Priority;
 use crate::repair::anti_entropy::{Due, Local};
 use crate::repair::backlog::Backlog;
-use crate::repair::maintenance::{Maintenance, STEP};
+use crate::repair::maintenance::{Maintenance, PAID_STEP};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::repair::RangeId;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// The most ranges in one step.
 const RANGES_MAX: usize = 128;
@@ -26,8 +26,6 @@ pub struct Purger {
     queues: BTreeMap<u32, Queue>,
     /// The routine lane, and the urgent one.
     lanes: [Lane; 2],
-    /// The buckets whose writers wait.
-    growing: BTreeSet<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -81,10 +79,9 @@ impl Worker for Purger {
         let queues = self.queues.iter();
         let growing = queues
             .filter(|(bucket, queue)| queue.backlog.is_growing() && !routine.works_on(**bucket));
-        let growing: BTreeSet<_> = growing.map(|(bucket, _)| *bucket).collect();
-        if growing != self.growing {
-            plan.notify(Notice::Growing(growing.clone()));
-            self.growing = growing;
+        let growing = growing.map(|(bucket, _)| *bucket).collect();
+        if node.shared.brake.lock().set_growing(growing) {
+            plan.notify(Notice::BrakeEased);
         }
         Ok(Pace::UNTIL_WOKEN)
     }
@@ -164,7 +161,7 @@ impl Queue {
         let mut entries = 0;
         while let Some(&range) = self.ranges.get(count)
             && count < RANGES_MAX
-            && entries < STEP as u64
+            && entries < PAID_STEP.records as u64
         {
             let (from, _) = KeyHash::token_range(range.partition, partitions);
             let floor = local.context.marks.at(range.bucket, from).floor;

@@ -1,6 +1,7 @@
 //! The state that workers share with each other and with the request path.
 
 use super::anti_entropy::RepairControl;
+use super::brake::Brake;
 use super::{Activity, Kind};
 use crate::fair::Priority;
 use crate::hints::forward::Forwarder;
@@ -43,6 +44,7 @@ pub struct Shared {
     pub demand: Locked<Demand>,
     /// The times of recent reads. It is allocated for the first evicting bucket.
     pub recency: OnceLock<Recency>,
+    pub(super) brake: Locked<Brake>,
     /// The buckets that have nearly reached their quota.
     pub(super) short: Locked<BTreeSet<u32>>,
     /// The storage keys of the corrupt records that were found since the last check.

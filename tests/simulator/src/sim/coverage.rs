@@ -597,6 +597,7 @@ impl Coverage {
             "evicted_during_a_move",
             "evicted_below_the_floor",
             "evicted_after_a_crash",
+            "writer_held",
         ];
         self.missing_of(pairs(&[
             ("limits", EVICTIONS),

@@ -57,7 +57,8 @@ impl World {
             if let Some((_, bucket, key)) = parse_storage_key(storage_key)
                 && wrong.iter().any(|range| range.bucket == bucket)
                 && (Digest::of(storage_key, entry).is_err()
-                    || matches!(bucket, SIBLINGS | HASTY) && corrupt(store, bucket, key, storage_key))
+                    || matches!(bucket, SIBLINGS | HASTY)
+                        && corrupt(store, bucket, key, storage_key))
             {
                 wrong.retain(|range| range.bucket != bucket);
             }

@@ -2,8 +2,10 @@
 
 use super::scenario::{Micros, Scenario};
 use super::server::Return;
+use super::world::{Event, World};
 use annulet_protocol::message::{Operation, Request};
 use annulet_replica::fair::{FairQueue, Flow, Size};
+use rand::Rng;
 
 /// A request that waits.
 #[derive(Debug)]
@@ -45,5 +47,16 @@ impl Scenario {
         };
         queue.round(|_| self.turn(), take);
         batch
+    }
+}
+
+impl World {
+    pub(super) fn enqueue(&mut self, server: usize, queued: Queued) {
+        self.scenario
+            .enqueue(&mut self.servers[server].queue, queued);
+        let service_us = self.rng.random_range(10..=self.scenario.service_us_max);
+        let at_us = (self.now_us + service_us).max(self.servers[server].stalled_until_us);
+        let life = self.servers[server].life;
+        self.schedule_at(at_us, Event::ServerRuns { server, life });
     }
 }

@@ -97,7 +97,9 @@ pub(crate) struct Server {
     /// Until then its anti-entropy does nothing, as on an overloaded node.
     pub(crate) throttled_until_us: Micros,
     pub(crate) slow_disk_until_us: Micros,
-    queue: FairQueue<Queued>,
+    pub(super) queue: FairQueue<Queued>,
+    /// The requests that wait for the brake.
+    pub(super) held: Vec<Queued>,
     pub(crate) turns: KeyQueues<Return>,
     pub(crate) parked: Vec<Parked>,
     pub(crate) last_point: SyncPoint,
@@ -183,6 +185,7 @@ impl Server {
             throttled_until_us: 0,
             slow_disk_until_us: 0,
             queue: FairQueue::default(),
+            held: Vec::new(),
             turns: KeyQueues::default(),
             parked: Vec::new(),
             last_point: SyncPoint::NONE,
@@ -234,6 +237,7 @@ impl Server {
         self.gate = DurabilityBarrier::default();
         self.clock = HybridClock::default();
         self.queue = FairQueue::default();
+        self.held.clear();
         self.turns = KeyQueues::default();
         self.parked.clear();
         self.last_point = SyncPoint::NONE;
@@ -272,11 +276,7 @@ impl World {
             request,
             arrived_us: self.now_us,
         };
-        self.scenario.enqueue(&mut at.queue, queued);
-        let service_us = self.rng.random_range(10..=self.scenario.service_us_max);
-        let at_us = (self.now_us + service_us).max(self.servers[server].stalled_until_us);
-        let life = self.servers[server].life;
-        self.schedule_at(at_us, Event::ServerRuns { server, life });
+        self.pass_brake(server, queued);
     }
 
     /// Processes the next requests as one batch.

@@ -1,16 +1,18 @@
-//! Eviction and quotas on simulated nodes.
+//! Eviction, quotas and the brake on writers, on simulated nodes.
 //!
 //! The oracle treats an eviction as an unacknowledged renewal of one version. Its usual checks then
 //! show that no newer version is hidden and no older one is exposed.
 
 use super::repair_faults::RepairFault;
-use super::world::{GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
+use super::requests::Queued;
+use super::server::Return;
+use super::world::{Event, GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::{Answer, Operation, Write};
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
 use annulet_protocol::view::View;
 use annulet_replica::rules::{Mutation, Task};
-use annulet_replica::workers::{Lane, Request};
+use annulet_replica::workers::{Lane, Request, brake};
 use rand::Rng;
 
 const EVICTING: [u32; 3] = [GROUP, LAZY, NARROW];
@@ -42,6 +44,29 @@ impl World {
         if std::mem::replace(&mut background.settings.max_bytes, drawn) != drawn {
             let written = &mut background.shared.demand.lock().written;
             written.extend(EVICTING.into_iter().chain(WITH_QUOTA));
+        }
+    }
+
+    /// Queues a request, unless the brake holds it back.
+    pub(super) fn pass_brake(&mut self, server: usize, queued: Queued) {
+        let wait_ms = brake::wait_max_ms(queued.request.budget_ms.into());
+        let until_us = queued.arrived_us + wait_ms * 1_000;
+        let at = &mut self.servers[server];
+        let is_held = matches!(queued.from, Return::Client(..))
+            && self.now_us < until_us
+            && (at.background.shared.admit(&queued.request.operations)).is_some();
+        if is_held {
+            at.held.push(queued);
+            self.coverage.hit("limits", "writer_held");
+            self.schedule_at(until_us, Event::BrakeDue { server });
+        } else {
+            self.enqueue(server, queued);
+        }
+    }
+
+    pub(super) fn release_held(&mut self, server: usize) {
+        for queued in std::mem::take(&mut self.servers[server].held) {
+            self.pass_brake(server, queued);
         }
     }
 

@@ -226,6 +226,9 @@ impl World {
             match notice {
                 Notice::Confirmed => self.coverage.hit("background", "confirmed"),
                 Notice::Forwarded(_, 1..) => self.coverage.hit("regions", "dropped"),
+                Notice::BrakeEased if !self.servers[server].held.is_empty() => {
+                    self.schedule_at(self.now_us, Event::BrakeDue { server });
+                }
                 Notice::FullQuotas(full) => self.servers[server].full_quotas = full,
                 _ => {}
             }

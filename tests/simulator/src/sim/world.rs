@@ -57,6 +57,10 @@ pub(crate) enum Event {
         from: Return,
         bytes: Bytes,
     },
+    /// The requests that wait for a node's brake ask again.
+    BrakeDue {
+        server: usize,
+    },
     ServerRuns {
         server: usize,
         life: u32,
@@ -348,6 +352,7 @@ impl World {
                 from,
                 bytes,
             } => self.request_arrives(server, from, &bytes),
+            Event::BrakeDue { server } => self.release_held(server),
             Event::ServerRuns { server, life } => self.server_runs(server, life),
             Event::TurnDue { server, place } => self.turn_due(server, place),
             Event::SyncDue { server, life } => self.sync_due(server, life),
@@ -408,11 +413,13 @@ impl World {
             Event::ReadEverything => self.read_everything(),
             // A hint that arrives after read repair reaches one replica only.
             Event::Compare if self.waiting_hints() < self.hints_at_read => self.read_everything(),
-            Event::Compare => {
-                self.compare();
-                self.over = !self.lose_voters();
-            }
+            Event::Compare => self.conclude(),
         }
+    }
+
+    fn conclude(&mut self) {
+        self.compare();
+        self.over = !self.lose_voters();
     }
 
     pub(crate) fn schedule(&mut self, delay_us: Micros, event: Event) {

@@ -114,7 +114,10 @@ impl Policy<'_> {
         let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
         let latest = Stamp::at(safe_ms.saturating_sub(grace_ms));
         let due = local.totals(range).map(|totals| totals.due);
-        let is_due = due.is_some_and(|due| own.floor < due && due <= latest);
+        // The floor of a busy range also rises while that waits for its scan. A late scan would
+        // otherwise remove little, and hide its backlog from the brake.
+        let is_paid = self.is_paid(local, range);
+        let is_due = due.is_some_and(|due| (own.floor < due || is_paid) && due <= latest);
         let is_open = own.closed > own.floor;
         let delay = self.delay(local, compared, grace_ms);
         let reported = delay.or_else(|| self.unindexed(local, compared));
@@ -158,10 +161,17 @@ impl Policy<'_> {
         let Some(&spacing_ms) = self.spacing_ms.get(&range.bucket) else {
             return 0;
         };
+        if self.is_paid(local, range) {
+            0
+        } else {
+            spacing_ms
+        }
+    }
+
+    fn is_paid<S>(&self, local: &Local<'_, S>, range: RangeId) -> bool {
         let has_grown = |totals| backlog::has_grown(&totals, local.fingerprints.added_to(range));
-        let is_paid = (self.follows_writes || local.context.view.evicts(range.bucket))
-            && local.totals(range).is_some_and(has_grown);
-        if is_paid { 0 } else { spacing_ms }
+        (self.follows_writes || local.context.view.evicts(range.bucket))
+            && local.totals(range).is_some_and(has_grown)
     }
 
     /// A peer that has long had no fingerprint for a range, so that no round can end.

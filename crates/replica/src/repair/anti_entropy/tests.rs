@@ -70,6 +70,8 @@ struct Cluster {
     questions: Vec<RepairQuestion>,
     /// The bytes that scans have read.
     scanned: usize,
+    /// The nodes are too slow to scan the ranges that are due.
+    is_purge_stalled: bool,
 }
 
 impl Node {
@@ -141,6 +143,7 @@ impl Cluster {
             now_ms: 1_000_000_000,
             sequence: 0,
             traffic: 0,
+            is_purge_stalled: false,
             questions: Vec::new(),
             scanned: 0,
         }
@@ -263,7 +266,10 @@ impl Cluster {
                 Action::Sleep(_) => break,
             }
         }
-        let mut scan = logic.take_due().map(Due::scan);
+        let mut scan = logic
+            .take_due()
+            .filter(|_| !self.is_purge_stalled)
+            .map(Due::scan);
         while let Some(work) = scan {
             let progress = self.maintain(id, work);
             logic.restore(progress.dropped_early);

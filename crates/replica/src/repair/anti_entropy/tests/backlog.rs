@@ -1,10 +1,11 @@
 //! Purging follows the writes, unless an operator has set the budget.
 
 use super::*;
-use crate::fair::Priority;
+use crate::fair::{Flow, Priority, Size};
+use crate::workers::brake::Hold;
 use crate::workers::purge::Purger;
 use crate::workers::tests::{node, settings};
-use crate::workers::{self, Notice, Outcome, Runner, Shared};
+use crate::workers::{self, Outcome, Runner, Shared};
 
 impl Cluster {
     /// Writes keys that expire at once.
@@ -36,6 +37,61 @@ fn a_range_that_has_grown_is_purged_beyond_a_budget_that_no_operator_has_set() {
     assert!(stored(false) > in_grace * 4);
 }
 
+#[test]
+fn a_late_scan_of_a_busy_range_removes_all_that_has_become_due_meanwhile() {
+    let mut cluster = Cluster::new();
+    for id in REPLICAS {
+        cluster.node(id).logic.budget.follows_writes = true;
+    }
+    cluster.run(5);
+    cluster.is_purge_stalled = true;
+    for _ in 0..300 {
+        cluster.churn(&REPLICAS, 5);
+        cluster.run(1);
+    }
+    let scan = Maintenance::Scan {
+        partitions: 1,
+        ranges: [RangeId::from((LWW, 0))].into(),
+    };
+    let progress = cluster.maintain(1, scan);
+    assert!(progress.purged * 2 > progress.scanned, "{progress:?}");
+}
+
+fn tombstone() -> Operation {
+    let origin = annulet_protocol::record::Origin {
+        stamp: Stamp(1),
+        op: Default::default(),
+    };
+    Operation::Write(annulet_protocol::message::Write {
+        bucket: LWW,
+        key: "k".into(),
+        source: annulet_protocol::message::Source::FirstHand,
+        record: annulet_protocol::record::Record::seal(LWW, b"k", origin, None, None),
+        gone: false,
+        forward: false,
+    })
+}
+
+#[test]
+fn a_paid_step_scans_as_many_records_for_each_write_of_a_turn_at_any_value_size() {
+    for bytes in [1, 1_024, 4_096] {
+        let mut cluster = Cluster::new();
+        let value = "v".repeat(bytes);
+        for key in 0..1_000 {
+            cluster.put(&[1], (LWW, &key.to_string()), Some(&value), Some(1));
+        }
+        let turn = Size::new(100, 100 * (bytes + 256));
+        let size = Maintenance::step_size(Flow::Bucket(LWW), turn);
+        let scan = Maintenance::Scan {
+            partitions: 1,
+            ranges: [RangeId::from((LWW, 0))].into(),
+        };
+        let at = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+        let step = (at.replica).maintain_within(at.store, at.context, at.fingerprints, scan, size);
+        assert_eq!(step.unwrap().progress.scanned, 800, "{bytes}");
+    }
+}
+
 /// Purges a backlog on node 1, while this many keys are written during each step. Returns the
 /// priority of each step, and whether writers had to wait.
 fn purge(sweep_ms: u64, writes: usize) -> (Vec<Option<Priority>>, bool) {
@@ -64,16 +120,11 @@ fn purge(sweep_ms: u64, writes: usize) -> (Vec<Option<Priority>>, bool) {
     let mut runner = Runner::new(Purger::default(), &settings, 0);
     let mut outcomes = Vec::new();
     let mut priorities = Vec::new();
-    let mut is_growing = false;
     let mut has_waited = false;
     loop {
         let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
         let mut plan = runner.turn(&node(local, &shared, &settings), outcomes);
-        for notice in plan.notices {
-            if let Notice::Growing(buckets) = notice {
-                is_growing = buckets.contains(&LWW);
-            }
-        }
+        let is_growing = shared.admit(&[tombstone()]) == Some(Hold::Purge);
         let Some((job, workers::Action::Maintain(work, priority))) = plan.actions.pop() else {
             assert!(!is_growing, "writers wait although nothing is removable");
             return (priorities, has_waited);
