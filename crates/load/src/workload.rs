@@ -14,6 +14,9 @@ pub enum Workload {
     Put,
     /// 50% reads, 50% writes, uniform keys
     Mixed,
+    /// 90% reads, 10% writes, uniform keys. For the project's own benchmarks
+    #[value(hide = true)]
+    ReadMostly,
     /// 50% reads, 50% writes, Zipfian keys
     YcsbA,
     /// 95% reads, 5% writes, Zipfian keys
@@ -66,6 +69,7 @@ impl Workload {
             Self::Get | Self::YcsbC | Self::YcsbE => (100, 0, 0),
             Self::Put => (0, 100, 0),
             Self::Mixed | Self::YcsbA => (50, 50, 0),
+            Self::ReadMostly => (90, 10, 0),
             Self::YcsbB => (95, 5, 0),
             Self::YcsbD => (95, 0, 5),
             Self::YcsbF => (50, 0, 0),
@@ -80,7 +84,7 @@ impl Workload {
 
     fn choice(self) -> Choice {
         match self {
-            Self::Get | Self::Put | Self::Mixed => Choice::Uniform,
+            Self::Get | Self::Put | Self::Mixed | Self::ReadMostly => Choice::Uniform,
             Self::YcsbA | Self::YcsbB | Self::YcsbC | Self::YcsbE | Self::YcsbF => Choice::Zipfian,
             Self::YcsbD => Choice::Latest,
         }

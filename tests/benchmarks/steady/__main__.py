@@ -19,14 +19,12 @@ from steady.series import GROWTH_MAX, Run, growth
 
 STORES = {"Annulet": stores.annulet, "Kvrocks": stores.kvrocks}
 SESSIONS = "sessions"
-# A shorter run has too few compactions in a quarter to judge its growth.
-MINUTES = 10
 
 
 def measure(name: str, nodes: int, options: argparse.Namespace) -> bool:
     """Runs one load, and returns whether it passed."""
     load = LOADS[name]
-    minutes = options.minutes or MINUTES
+    minutes = options.minutes or load.minutes
     title = f"{nodes} node{'s' * (nodes > 1)}: {load.description}"
     print(f"{name}, {title}")
     runs = {}
@@ -45,7 +43,7 @@ def measure(name: str, nodes: int, options: argparse.Namespace) -> bool:
     for what in ("disk", "memory"):
         ratio = growth([getattr(sample, what) for sample in run.samples])
         verdict = "level" if ratio <= GROWTH_MAX else "GROWING"
-        is_judged = minutes >= MINUTES
+        is_judged = minutes >= load.minutes
         print(
             f"  {what}: {ratio:.2f} of earlier quarters ({verdict if is_judged else 'not judged'})"
         )
@@ -66,7 +64,7 @@ def parse() -> argparse.Namespace:
     cases = [*LOADS, SESSIONS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", help=f"of {', '.join(cases)}; by default all")
-    parser.add_argument("--minutes", type=float, help=f"of each run; {MINUTES}, or 20 for sessions")
+    parser.add_argument("--minutes", type=float, help="of each run; by default 10 to 25")
     parser.add_argument("--nodes", type=int, nargs="+", choices=(1, 3), default=[1, 3])
     names = [name.lower() for name in STORES]
     parser.add_argument("--stores", nargs="+", choices=names, default=names)

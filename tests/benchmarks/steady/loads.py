@@ -17,7 +17,7 @@ WORST_SHARE_MIN = 0.7
 
 @dataclass(frozen=True)
 class Load:
-    """Puts at the highest rate that `callers` reach, one call at a time each."""
+    """Calls at the highest rate that `callers` reach, one call at a time each."""
 
     description: str
     value_bytes: int
@@ -34,6 +34,10 @@ class Load:
     rate_min: float
     space_max: float
     written_max: float | None = None
+    # Whether there are nine gets for each put, after every key was written once.
+    has_reads: bool = False
+    # A shorter run does not level off, or has too few compactions in a quarter to show it.
+    minutes: int = 10
 
     def space(self, run: Run, is_peer: bool = False) -> float:
         if self.live_bytes and not (is_peer and self.peer_ttl):
@@ -73,6 +77,44 @@ LOADS = {
         rate_min=1.5,
         space_max=5,
         written_max=4.5,
+    ),
+    "ttl-4k": Load(
+        "new keys of 4 KiB that live 10 s, with the grace period shortened to 10 s",
+        value_bytes=4 * KIB,
+        keys=NEW_KEYS,
+        callers=256,
+        bucket="--mode lww --ttl 10s --grace 10s",
+        peer_ttl=10,
+        is_synced=True,
+        live_bytes=None,
+        rate_min=1,
+        space_max=6,
+    ),
+    "ttl-300": Load(
+        "new keys of 1 KiB that live 300 s, with the grace period shortened to 30 s",
+        value_bytes=KIB,
+        keys=NEW_KEYS,
+        callers=256,
+        bucket="--mode lww --ttl 300s --grace 30s",
+        peer_ttl=300,
+        is_synced=True,
+        live_bytes=None,
+        rate_min=1,
+        space_max=2.2,
+        minutes=25,
+    ),
+    "cache-2g": Load(
+        "nine gets for each put, of 3 million keys of 1 KiB in a full cache of 2 GiB",
+        value_bytes=KIB,
+        keys=3_000_000,
+        callers=256,
+        bucket="--cache 2GiB",
+        peer_ttl=None,
+        is_synced=False,
+        live_bytes=2048 * MIB,
+        rate_min=0.5,
+        space_max=2.2,
+        has_reads=True,
     ),
     "large": Load(
         "overwrites of 10,000 values of 100 KiB",

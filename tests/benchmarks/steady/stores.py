@@ -25,13 +25,16 @@ CACHE_MIB = 256
 BUCKET = "load"
 # The share of the seconds that must have a sample.
 SAMPLED_MIN = 0.5
+GETS_PER_PUT = 9
+# The time limit for writing every key once.
+FILL_SECONDS = 1800
 
 
 def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
     with cluster(build, nodes, cache_bytes=CACHE_MIB * MIB) as running:
         running.cli("bucket", "create", BUCKET, *load.bucket.split())
         options: dict[str, object] = {
-            "workload": "put",
+            "workload": "read-mostly" if load.has_reads else "put",
             "bucket": BUCKET,
             "warmup": 0,
             "seconds": seconds,
@@ -39,6 +42,10 @@ def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
             "value-size": load.value_bytes,
             "concurrency": load.callers,
         }
+        if load.has_reads:
+            fill = build.command("bench", "--json", *flags(options | {"seconds": 1}))
+            with spawn(fill, env=build.env(running.profile), stdout=PIPE, stderr=PIPE) as bench:
+                finish(bench, FILL_SECONDS)
         command = build.command("bench", "--json", "--no-load", *flags(options))
         data = [running.config(node).parent / "data" for node in running.all()]
         with spawn(command, env=build.env(running.profile), stdout=PIPE, stderr=PIPE) as bench:
@@ -50,7 +57,7 @@ def annulet(build: Build, load: Load, nodes: int, seconds: int) -> Run:
             print(f"  {count} calls failed with {kind}, first: {report['first_errors'][kind]}")
         return Run(
             samples,
-            puts=report["operations"],
+            puts=report["operations"] // (1 + GETS_PER_PUT * load.has_reads),
             errors=report["errors"],
             stall_seconds=running.total("store_write_stall_seconds_total"),
             delay_seconds=running.metrics(1).get("purge_write_delay_seconds_total"),
@@ -94,24 +101,27 @@ def kvrocks(build: Build, load: Load, nodes: int, seconds: int) -> Run:
         connections = Kvrocks.WORKERS_MANY if load.is_synced else 8
         command: list[object] = [store.benchmark, "--csv", "--tls", "--cacert", certs / "ca.pem"]
         command += ["--cert", certs / "client.pem", "--key", certs / "client.key"]
-        command += ["-h", HOST, "-p", store.ports[0], "--duration", seconds]
-        command += ["-c", connections, "-P", load.callers // connections]
-        command += [
-            "-r",
-            load.keys,
-            "-d",
-            load.value_bytes,
-            "SET",
-            "bench-__rand_int__",
-            "__data__",
-        ]
-        command += ["EX", load.peer_ttl] if load.peer_ttl else []
+        command += ["-h", HOST, "-p", store.ports[0], "-c", connections, "-d", load.value_bytes]
+        depth = load.callers // connections
+        key = "bench-__rand_int__"
+        put = ["SET", key, "__data__", *(["EX", load.peer_ttl] if load.peer_ttl else [])]
+        if load.has_reads:
+            # It cannot evict, so it gets as many keys as the cache holds.
+            keys = (load.live_bytes or 0) // load.value_bytes
+            fill = [*command, "-P", depth, "-r", keys, "-n", keys, "--sequential", *put]
+            with spawn(fill, stdout=PIPE, stderr=PIPE) as bench:
+                finish(bench, FILL_SECONDS)
+            command += ["--duration", seconds, "-P", depth // (1 + GETS_PER_PUT), "-r", keys]
+            command += ["--", GETS_PER_PUT, "GET", key, ";", *put]
+        else:
+            command += ["--duration", seconds, "-P", depth, "-r", load.keys, *put]
+        before = store.puts()
         data = [store.root / str(node) for node in range(nodes)]
         with spawn(command, stdout=PIPE, stderr=PIPE) as bench:
             samples = sample(seconds, store.puts, store.pids(), data)
             finish(bench)
         store.check()
-        return Run(samples, puts=store.puts(), errors=0)
+        return Run(samples, puts=store.puts() - before, errors=0)
 
 
 def sample(
@@ -136,8 +146,8 @@ def sample(
     return samples
 
 
-def finish(bench: Popen[str]) -> str:
-    out, err = bench.communicate(timeout=COMMAND_SECONDS)
+def finish(bench: Popen[str], seconds: float = COMMAND_SECONDS) -> str:
+    out, err = bench.communicate(timeout=seconds)
     if bench.returncode != 0:
         raise BenchError(f"the load generator exited with {bench.returncode}: {tail(err or out)}")
     return out
