@@ -144,8 +144,10 @@ def test_an_application_reaches_the_development_container(current, tool, tmp_pat
         address_map = address_map.replace("127.0.0.1:7400", advertised)
         execute(current.command("put", "k", "v"), env | {"ANNULET_ADDRESS_MAP": address_map})
 
-        (volume / ".annulet/view.cache").unlink(missing_ok=True)
-        by_name = execute(current.command("get", "k"), env | {"ANNULET_SEEDS": container}, None)
+        certs = volume / ".annulet/certs"
+        files = {"CA": "ca.pem", "CERT": "admin.pem", "KEY": "admin.key"}
+        seeded = {f"ANNULET_{name}": str(certs / file) for name, file in files.items()}
+        by_name = execute(current.command("get", "k"), seeded | {"ANNULET_SEEDS": container}, None)
         assert "address map" in by_name.stderr and "role" not in by_name.stderr, by_name.stderr
         process.terminate()
         process.wait()

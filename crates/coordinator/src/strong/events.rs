@@ -232,6 +232,8 @@ impl StrongOperation {
             Phase::Accept if self.preempted && may_wait && self.carries() && !self.exposed => {
                 DECIDING_MS + self.far_ms
             }
+            // A replica that got the prepare twice reports this round's ballot, and no rival's.
+            Phase::Prepare if self.highest <= self.ballot => STOPPED_MS + self.far_ms,
             // Wait briefly to see whether the remaining replicas refuse too.
             Phase::Prepare | Phase::Accept if self.preempted => PREEMPTED_MS + self.far_ms,
             _ => STOPPED_MS + self.far_ms,

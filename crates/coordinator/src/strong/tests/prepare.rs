@@ -99,3 +99,15 @@ fn a_replica_at_its_quota_that_missed_a_key_is_asked_again() {
     assert!(!adds(&rig));
     assert!(!adds(&start(set("v", Condition::Version(ballot(1))))));
 }
+
+#[test]
+fn a_prepare_that_a_replica_got_twice_does_not_end_its_round() {
+    let mut rig = start(set("v", Condition::Always));
+    let promised = rig.ballot();
+    rig.answer(2, Answer::Preempted(Preempted { promised }));
+    rig.pass(5 * PREEMPTED_MS);
+    assert_eq!(rig.sent_since(2), [(3, "prepare")]);
+    rig.promise(1, &Promise::default());
+    rig.promise(3, &Promise::default());
+    assert_eq!(rig.accept(1).ballot, promised);
+}
