@@ -289,9 +289,11 @@ impl Backup {
     }
 
     fn own_file(&self, chunk: &Chunk, listed: Listed) -> Needed<'_> {
+        // In a backup that was just written, a kept chunk still names its shard in the base.
+        let is_joined = self.shards.is_some() && self.contents.header.shard.is_none();
         Needed {
             holder: self,
-            shard: chunk.shard,
+            shard: chunk.shard.filter(|_| is_joined),
             listed,
         }
     }
