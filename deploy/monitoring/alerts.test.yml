@@ -681,6 +681,7 @@ tests:
               runbook: docs/operations/troubleshooting.md#headers-accumulate-in-a-cache
 
   - name: one node is at its connection limit, and another closes idle connections
+    interval: 1m
     input_series:
       - series: annulet_connections_closed_total{job="annulet",instance="kv-1",why="room"}
         values: 0x10 1+1x10

@@ -191,6 +191,9 @@ impl Metrics {
         for kind in RefusalKind::ALL.iter().map(|kind| kind.as_str()) {
             drop(metrics.refusals.get_or_create(&RefusalLabels { kind }));
         }
+        for why in ["room", "limit"] {
+            drop(metrics.closed.get_or_create(&ClosedLabels { why }));
+        }
         metrics.register_traffic();
         metrics.register_cluster();
         metrics.register_background();
