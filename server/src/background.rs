@@ -39,6 +39,7 @@ use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::fair::Flow;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
+use annulet_replica::rebalance::throttle;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::rules::Mutation;
 use annulet_replica::size_limit::expiry::ROUTINE_PASS_MS;
@@ -53,8 +54,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
-/// The most streamed pages in the write stage. They share a sync, which takes as long for many as
-/// for one.
+/// The most pages in the write stage, which would refuse all 16 of a rebuild or a remote region.
 const PAGES_WRITTEN_MAX: usize = 8;
 /// The backoff after the write stage was full.
 const FULL_BACKOFF: Duration = Duration::from_secs(1);
@@ -163,6 +163,10 @@ fn settings(limits: &Limits) -> Settings {
         replicate_after_ms: limits.spread_after_ms,
         corruption_wait_ms: limits.damage_wait_ms,
         disk_full_ms: DISK_FULL_BACKOFF_MS,
+        moves: throttle::Limits {
+            cores: std::thread::available_parallelism().map_or(1, usize::from),
+            bytes_per_second_min: limits.copy_bytes_per_second_min,
+        },
         max_bytes: None,
     }
 }

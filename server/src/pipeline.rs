@@ -48,6 +48,7 @@ use crate::storage::Engine;
 use crate::storage::read_ahead::ReadAheads;
 use annulet_protocol::bucket::Durability;
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_replica::fair::{FairQueue, Flow, Pieces, Size, Turns};
@@ -329,7 +330,10 @@ impl Pipeline {
     /// Whether the answers may depend on unsynced writes.
     fn may_depend_on_unsynced(&self, operations: &[Operation]) -> bool {
         let served = self.shared.parts.current.load();
-        let mut buckets = operations.iter().filter_map(Operation::bucket);
+        let mut buckets = operations.iter().filter_map(|operation| match operation {
+            Operation::Repair(RepairQuestion::Confirm(asked)) => Some(asked.bucket),
+            other => other.bucket(),
+        });
         buckets.any(|number| {
             // An unknown bucket may be known by the time of the answer.
             let bucket = served.view.bucket(number);
@@ -359,14 +363,15 @@ impl Pipeline {
         mutations: Vec<Mutation>,
     ) -> Result<Option<Vec<Answer>>, Failed> {
         let mut pieces = Pieces::new(mutations);
+        let mut all = Vec::new();
         while let Some(piece) = pieces.next(self.shared.turn_of(flow)) {
             let applied = self.apply_within(flow, piece, BACKGROUND_WRITE_TIMEOUT);
             let Some(answers) = applied.await? else {
                 return Ok(None);
             };
-            pieces.answers.extend(answers);
+            all.extend(answers);
         }
-        Ok(Some(pieces.answers))
+        Ok(Some(all))
     }
 
     /// The timeout starts after the reads, which a retry would only repeat.

@@ -4,6 +4,7 @@
 //! difference down with [`Parts`], finds the keys with [`List`], and gets them with [`Fetch`].
 //! With many buckets, it first asks for their [`Versions`], and skips those that have not changed.
 //! Before it closes a range, it asks other members for their [`Pending`] writes.
+//! A former replica asks the current ones to [`Confirm`] its records before it deletes them.
 
 pub mod status;
 
@@ -65,6 +66,8 @@ tagged! {
         Pending(Ranges) = "pending",
         /// Report the versions of buckets. Nodes before 0.5.0 refuse it.
         Versions(Buckets) = "versions",
+        /// Confirm that records are stored durably. Nodes before 0.7.0 refuse it.
+        Confirm(Confirm) = "confirm",
     }
 }
 
@@ -83,6 +86,8 @@ tagged! {
         Pending(Pending) = "pending",
         /// Answers [`RepairQuestion::Versions`].
         Versions(Versions) = "versions",
+        /// Answers [`Confirm`].
+        Confirmed(Confirmed) = "confirmed",
     }
 }
 
@@ -315,6 +320,34 @@ pub struct ListedKey {
     pub empty: bool,
 }
 
+/// Asks whether a replica has the asker's records of a token range within one partition.
+///
+/// It covers only intact `lww` and `strong` records that have no separate value. The answer waits
+/// until they are durable, also in an `async` bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confirm {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The first position.
+    pub from: KeyHash,
+    /// The last position.
+    pub until: KeyHash,
+    /// The most records that the replica reads. It never reads more than [`KEYS_MAX`].
+    pub records_max: u32,
+    /// The XOR of the fingerprints of the asker's records.
+    pub digest: u64,
+}
+
+/// The records that a replica has stored durably.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confirmed {
+    /// The digest matches, so it has all of the asker's.
+    pub all: bool,
+    /// Otherwise, the fingerprints of those that it has read.
+    #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    pub fingerprints: Vec<u64>,
+}
+
 /// Asks for stored records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
@@ -366,6 +399,7 @@ impl RepairAnswer {
             Self::Pending(pending) => 9 * pending.hints.len() + 19 * pending.draining.len(),
             Self::Versions(answer) => 9 * answer.versions.len(),
             Self::Fingerprints(_) => 9 * FANOUT,
+            Self::Confirmed(answer) => 9 * answer.fingerprints.len(),
             Self::Listed(listed) => listed.keys.iter().map(|k| NAMES_BYTES + k.key.len()).sum(),
             Self::Fetched(fetched) => fetched.entries.iter().map(CopiedEntry::bytes).sum(),
             Self::Unknown => 0,
@@ -387,7 +421,7 @@ impl RepairQuestion {
     pub fn cost_bytes(&self) -> usize {
         const LIST_BYTES: usize = 16 << 10;
         match self {
-            Self::List(_) => LIST_BYTES,
+            Self::List(_) | Self::Confirm(_) => LIST_BYTES,
             Self::Fetch(fetch) => fetch.bytes_max.min(crate::limits::PAGE_BYTES_MAX) as usize,
             Self::Ranges(_)
             | Self::Parts(_)

@@ -102,4 +102,8 @@ pub enum Fault {
     UnrecoveredCounted,
     /// A drain drops its records without comparing them.
     DroppedEarly,
+    /// A replica confirms a drained page before its records are durable.
+    ConfirmedUnsynced,
+    /// A drain takes a confirmation that lists no record to mean that the pages are equal.
+    EmptyTakenAsEqual,
 }

@@ -8,6 +8,7 @@
 //! - [`drain`]: hands a lost range over to its new replicas before it is dropped
 //! - [`cleanup`]: confirms that a bucket has drained after its move, and that it is erased
 //! - [`rebuild`]: finds the partitions that have lost a replica, which have priority
+//! - [`throttle`]: leaves the cores and the disk to clients
 //! - [`rate`]: measures the streaming rate
 
 pub mod cleanup;
@@ -18,3 +19,4 @@ pub mod page;
 pub mod rate;
 pub mod rebuild;
 pub mod stream;
+pub mod throttle;

@@ -10,8 +10,8 @@ const TARGET_MS: u64 = 2_000;
 const WINDOW_MIN: usize = 128 << 10;
 const WINDOW_MAX: usize = 16 << 20;
 const WINDOW_INITIAL: usize = 1 << 20;
-/// The same for a window that yields, and the size of its smallest requests. Every pair of nodes
-/// has one, and all of them share the link.
+/// The same for a window that yields, and the size of its smallest requests. Every receiving node
+/// has one for each region, and all of them share the link.
 const YIELDING_MIN: usize = 32 << 10;
 const YIELDING_INITIAL: usize = 128 << 10;
 const YIELDING_REQUEST_MIN: usize = 16 << 10;

@@ -38,6 +38,7 @@ pub use plan::{Action, Lane, Notice, Outcome, Plan, Request};
 pub use runner::{Pace, Runner};
 pub use shared::{Locked, Shared};
 
+use crate::rebalance::throttle;
 use crate::repair::anti_entropy::{Local, Timing};
 use crate::repair::budget::ReadBudget;
 use crate::storage::{Store, StoreError};
@@ -131,6 +132,8 @@ pub struct Settings {
     pub corruption_wait_ms: u64,
     /// The backoff of a stream while this node's disk is full.
     pub disk_full_ms: u64,
+    /// The speed of moves beside clients.
+    pub moves: throttle::Limits,
     /// Replaces every quota, and the limit of every evicting bucket. Simulations use it to reach
     /// them with few keys.
     pub max_bytes: Option<(u64, u64)>,

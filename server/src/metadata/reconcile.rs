@@ -13,7 +13,7 @@ use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
 use annulet_ring::peers::survey::{RegionShare, by_region};
 use annulet_ring::rebalance::controller::{
-    Controller, EVERY_MS, Effect, Findings, Look, is_surveyed, leads, limits,
+    Controller, EVERY_MS, Effect, Findings, Look, is_surveyed, leads,
 };
 use annulet_ring::rebalance::reconcile;
 use futures_util::future::join_all;
@@ -157,7 +157,7 @@ async fn plan(
     let follows = move || {
         let missing = found.missing(&absent);
         let over = (&found.done[..], &found.handed[..]);
-        reconcile::follow(&before, change, over, missing, limits(&before))
+        reconcile::follow(&before, change, over, missing, found.limits(&before))
     };
     match tokio::task::spawn_blocking(follows).await {
         Ok(Ok(record)) => Ok(record),

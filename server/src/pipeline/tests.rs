@@ -1,5 +1,6 @@
 mod cold;
 mod fair;
+mod peers;
 mod shards;
 mod views;
 
@@ -453,39 +454,6 @@ async fn writes_of_async_buckets_are_acknowledged_at_once_and_synced_soon() {
         bench.probe.syncs(),
         2,
         "shutdown must sync the remaining writes"
-    );
-}
-
-#[tokio::test]
-async fn peer_reads_wait_for_durability_in_async_buckets_too() {
-    let bench = Bench::new();
-    bench.probe.hold();
-    let write = vec![put(ASYNC, "a", 1, "1".into())];
-    assert_eq!(kinds(&bench.ask(write).await.unwrap()), ["written"]);
-    let reported = async || {
-        let read = vec![get(ASYNC, "a")];
-        let arrived = clock::now();
-        let deadline = arrived + TIMEOUT;
-        let answered = bench
-            .pipeline
-            .answer_peer(1, None, read, arrived, deadline)
-            .await;
-        (kinds(&answered.unwrap().answers), bench.probe.syncs())
-    };
-    let release = async {
-        bench.probe.sync_begun(1).await;
-        bench.probe.release();
-    };
-    let (first, ()) = tokio::join!(reported(), release);
-    assert_eq!(
-        first,
-        (vec!["found"], 1),
-        "the read must wait for the next sync"
-    );
-    assert_eq!(
-        reported().await,
-        (vec!["found"], 1),
-        "a durable record needs no further sync"
     );
 }
 

@@ -8,8 +8,8 @@ use annulet_protocol::repair::status::{
     RepairRequest,
 };
 use annulet_protocol::repair::{
-    Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
-    RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
+    Buckets, Confirm, Confirmed, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey,
+    Parts, Pending, RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
 };
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::workers::{WorkerState, WorkerStatus};
@@ -105,6 +105,30 @@ fn messages_about_pending_writes_never_change() {
         states,
         "83a774696d655f6d7328a673746174657390a7666f726d6572739184a46e6f646501a466726f6d02\
          a5756e74696c03a565706f636804",
+    );
+}
+
+#[test]
+fn confirmations_never_change() {
+    let confirm = Confirm {
+        bucket: 1,
+        from: KeyHash(2),
+        until: KeyHash(3),
+        records_max: 4,
+        digest: 5,
+    };
+    check(
+        RepairQuestion::Confirm(confirm),
+        "81a7636f6e6669726d85a66275636b657401a466726f6d02a5756e74696c03\
+         ab7265636f7264735f6d617804a664696765737405",
+    );
+    let confirmed = Confirmed {
+        all: false,
+        fingerprints: vec![6],
+    };
+    check(
+        RepairAnswer::Confirmed(confirmed),
+        "81a9636f6e6669726d656482a3616c6cc2ac66696e6765727072696e74739106",
     );
 }
 

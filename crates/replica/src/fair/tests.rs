@@ -1,5 +1,4 @@
 use super::*;
-use annulet_protocol::message::{Answer, Written};
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -131,25 +130,12 @@ fn the_heaviest_flow_is_refused_first() {
 }
 
 #[test]
-fn a_divided_write_records_its_progress_only_if_every_piece_was_written() {
-    let note = |rests_on| {
-        Mutation::Task(Task::Note {
-            key: Bytes::new(),
-            value: None,
-            durable: false,
-            rests_on,
-        })
-    };
+fn a_write_is_divided_only_if_each_task_concerns_one_record() {
     let record = Mutation::Task(Task::Remove { key: Bytes::new() });
-    let written = Answer::Written(Written::default());
     let turn = Size::new(2, 1_000);
-    for (first, rests_on) in [(written.clone(), 2), (Answer::Unknown, usize::MAX)] {
-        let mut pieces = Pieces::new([vec![record.clone(); 4], vec![note(4)]].concat());
-        assert_eq!(pieces.next(turn).unwrap().len(), 2);
-        pieces.answers.extend([first, written.clone()]);
-        assert_eq!(pieces.next(turn).unwrap()[2], note(rests_on));
-        assert_eq!(pieces.next(turn), None);
-    }
+    let mut pieces = Pieces::new(vec![record.clone(); 3]);
+    let sizes = std::iter::from_fn(|| pieces.next(turn)).map(|piece| piece.len());
+    assert_eq!(Vec::from_iter(sizes), [2, 1]);
     let removal = Mutation::Task(Task::RemoveBucket { bucket: 1 });
     let mut whole = Pieces::new([vec![record; 4], vec![removal]].concat());
     assert_eq!(whole.next(turn).unwrap().len(), 5);

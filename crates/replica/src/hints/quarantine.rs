@@ -160,6 +160,7 @@ impl Round {
             bucket: number,
             name,
             record_digest: RecordDigest::from(&streamed),
+            covered: None,
             known: matches!(streamed, StreamedEntry::Siblings(_)),
             unread: None,
             streamed: Some(streamed),

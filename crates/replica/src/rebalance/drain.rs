@@ -4,7 +4,8 @@
 //! A write that reached only a minority may exist on this node alone. Each record is therefore
 //! compared once more with a majority of its replicas under the current preference lists, and sent
 //! as a repair write to those that lack it. A replica that answers under these lists has stored
-//! them durably. Values are read only for replicas that lack them: see [`digest`].
+//! them durably. Small records are compared [a page at a time](confirm), and the rest
+//! [by key](digest). Values are read only for replicas that lack them.
 //!
 //! Corrupt data does not block a drain. It stays in place, and the new replicas have whatever a
 //! majority accepted. A large value is found to be corrupt only if a replica lacks it. Data that is
@@ -17,6 +18,7 @@
 //! A record that the replicas reject as older than their `closed` mark becomes a quarantined hint.
 //! Quarantined hints are resolved by the same mechanism: see [`crate::hints::quarantine`].
 
+pub(crate) mod confirm;
 pub(crate) mod digest;
 
 use super::entry::StreamedEntry;
@@ -34,15 +36,17 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source};
+use annulet_protocol::repair::{RangeId, RepairAnswer};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
+use confirm::Covered;
 use digest::RecordDigest;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Maximum records compared per round: as many as a replica can look up in memory without delaying
+/// Maximum records compared per round: as many as a replica can look up by key without delaying
 /// clients.
 pub(super) const ROUND_MAX: usize = 256;
 /// The lower limit for rounds that read values. Replicas read siblings while writes are blocked,
@@ -92,12 +96,15 @@ pub struct Round {
     /// The lost range and the epoch that set its lists. `None` for quarantined hints.
     holding: Option<(OwnershipChange, u64)>,
     entries: Vec<Entry>,
+    read_bytes: usize,
     /// The indexes of the entries in each replica's request.
     asked: BTreeMap<NodeId, Vec<usize>>,
     /// The replicas that have answered, each with whether any answer was other than "disk full".
     answered: BTreeMap<NodeId, bool>,
     /// The replicas that did not answer.
     silent: BTreeSet<NodeId>,
+    /// Whether the requests compare pages. Those for single keys follow.
+    is_confirming: bool,
     /// The source that the repair writes carry. `None` while the round is still comparing.
     sends: Option<Source>,
     /// Tasks to run when the round ends, besides those of its entries.
@@ -108,6 +115,8 @@ pub struct Round {
     unreadable: Option<Box<Gap>>,
     /// Part of the round cannot be drained now.
     stuck: bool,
+    #[cfg(feature = "faults")]
+    fault: Option<crate::faults::Fault>,
 }
 
 #[derive(Clone, Debug)]
@@ -115,6 +124,8 @@ pub(crate) struct Entry {
     pub(crate) bucket: u32,
     pub(crate) name: Bytes,
     pub(crate) record_digest: RecordDigest,
+    /// `None`: it can be compared only by key.
+    pub(crate) covered: Option<Covered>,
     /// The storage key of a record that is read only if it must be sent.
     pub(crate) unread: Option<Bytes>,
     /// The full record, once it has been read.
@@ -182,6 +193,8 @@ impl Drain {
         } = limit_sibling_records(view, part);
         let mut round = Round {
             holding: Some((holding, since)),
+            #[cfg(feature = "faults")]
+            fault: self.fault,
             ..Round::default()
         };
         if let Some(gap) = gap {
@@ -192,6 +205,7 @@ impl Drain {
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
+            round.read_bytes += key.len() + entry.len();
             self.add_record(view, own, &key, entry, &mut round);
         }
         match reached {
@@ -278,10 +292,16 @@ impl Drain {
         let asked = replicas
             .all()
             .filter(|replica| !(others_suffice && is_silent(replica)));
+        let fingerprint = confirm::fingerprint(bucket.mode, key.clone(), entry.clone());
         round.add(Entry {
             bucket: number,
             name,
             record_digest,
+            covered: fingerprint.map(|fingerprint| Covered {
+                range: RangeId::from((number, hash.partition(view.table.partitions))),
+                hash,
+                fingerprint,
+            }),
             bytes: key.len() + entry.len() + separate as usize,
             unread: Some(key),
             streamed: None,
@@ -381,7 +401,13 @@ impl Round {
         for replica in &entry.replicas {
             self.asked.entry(*replica).or_default().push(index);
         }
+        self.is_confirming |= entry.covered.is_some();
         self.entries.push(entry);
+    }
+
+    /// The size of its records as they were read, without separate values.
+    pub(crate) fn bytes(&self) -> usize {
+        self.read_bytes
     }
 
     /// Whether the round has no requests to send.
@@ -392,6 +418,10 @@ impl Round {
     /// The operations to send to each replica.
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> {
         self.asked.iter().map(|(replica, indexes)| {
+            if self.is_confirming {
+                let pages = self.pages(indexes);
+                return (*replica, pages.iter().map(confirm::question).collect());
+            }
             let entries = indexes.iter().map(|index| &self.entries[*index]);
             let operations = entries.map(|entry| {
                 let bucket = entry.bucket;
@@ -408,6 +438,9 @@ impl Round {
     /// Handles a replica's answers, in request order.
     pub fn take(&mut self, replica: NodeId, answers: &[Answer]) {
         let indexes = self.asked.get(&replica).cloned().unwrap_or_default();
+        if self.is_confirming {
+            return self.take_confirmations(replica, &indexes, answers);
+        }
         let takes = self.answered.entry(replica).or_default();
         for (index, answer) in indexes.into_iter().zip(answers) {
             let entry = &mut self.entries[index];
@@ -436,12 +469,49 @@ impl Round {
         }
     }
 
+    fn pages(&self, indexes: &[usize]) -> Vec<confirm::Page> {
+        let covered = |index: &usize| Some((*index, self.entries[*index].covered?));
+        confirm::pages(indexes.iter().filter_map(covered))
+    }
+
+    fn take_confirmations(&mut self, replica: NodeId, indexes: &[usize], answers: &[Answer]) {
+        self.answered.insert(replica, true);
+        for (page, answer) in self.pages(indexes).into_iter().zip(answers) {
+            let Answer::Repair(RepairAnswer::Confirmed(confirmed)) = answer else {
+                continue;
+            };
+            let held = BTreeSet::from_iter(&confirmed.fingerprints);
+            let has_all = confirmed.all || held.is_empty() && fault!(self, EmptyTakenAsEqual);
+            for (index, covered) in page {
+                if has_all || held.contains(&covered.fingerprint) {
+                    self.entries[index].has.push(replica);
+                }
+            }
+        }
+    }
+
+    /// Leaves the questions about the records that each replica has not confirmed.
+    fn end_confirming(&mut self) {
+        self.is_confirming = false;
+        self.skip_unavailable_replicas();
+        self.asked.retain(|replica, indexes| {
+            indexes.retain(|index| !self.entries[*index].has.contains(replica));
+            !indexes.is_empty() && !self.silent.contains(replica)
+        });
+    }
+
     /// Ends the wait for answers. If replicas lack records, reads them and returns the round that
     /// sends them.
     ///
     /// # Errors
     /// `Err` is not a failure: it carries the result when nothing is left to send.
     pub fn end(mut self, store: &impl Store, view: &View) -> Result<Self, Ended> {
+        if self.is_confirming {
+            self.end_confirming();
+            if !self.asked.is_empty() {
+                return Ok(self);
+            }
+        }
         if self.sends.is_none() {
             let held_back = self.entries.iter_mut().filter(|entry| !entry.may_send());
             held_back.for_each(|entry| entry.lacks.clear());

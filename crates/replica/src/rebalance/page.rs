@@ -86,7 +86,7 @@ impl Between<'_> {
         let mut examined = 0;
         let mut after = after.clone();
         loop {
-            if found.entries.len() >= entries_max {
+            if found.entries.len() >= entries_max || bytes >= bytes_max {
                 found.reached = Some(after);
                 return Ok(found);
             }

@@ -23,14 +23,17 @@
 //! stream resumes after a restart.
 //!
 //! # Layout
-//! - this file: what to request next, and what is complete
+//! - this file: the state of the streams, and what is complete
+//! - `schedule`: what to request next; `remote`: the windows of other regions
 //! - [`clear`]: removes stale data before streaming starts
 //! - `progress`: the storage format of stream positions
 //! - `roles`: which nodes are sources and which receive
 
 pub mod clear;
 pub(super) mod progress;
+mod remote;
 mod roles;
+mod schedule;
 #[cfg(test)]
 mod tests;
 
@@ -43,7 +46,6 @@ use crate::repair::fingerprints::Fingerprints;
 use crate::repair::marks::RangeMarks;
 use crate::rules::{Task, is_corruption};
 use crate::storage::{Store, StoreError};
-use crate::transfer::Window;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
@@ -55,18 +57,15 @@ use annulet_protocol::status::CopyState;
 use annulet_protocol::view::View;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::Nodes;
-use annulet_ring::quorum::majority;
 use annulet_ring::rebalance::sources::{self, Sources, named_lists};
 use bytes::Bytes;
+use remote::Remote;
 pub(crate) use roles::{current_replicas, is_lost, is_next_replica, is_unrecovered_source};
 use roles::{is_in, is_streaming, is_unrecovered_successor, layouts, majorities};
 use std::collections::{BTreeMap, BTreeSet};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Default for [`Streamer::under_way_max`].
 const UNDER_WAY_MAX: usize = 16;
-/// Maximum page requests in flight to one source in this region.
-const PAGES_PER_SOURCE_MAX: usize = 8;
 /// Page size within a region, unless a single record is larger. It is small enough not to delay
 /// client requests, and large enough to amortise the overhead per page.
 pub const PAGE_BYTES: usize = 256 << 10;
@@ -87,11 +86,13 @@ pub struct Streamer {
     /// Consecutive failures after which a stream may complete without a source, given a majority of
     /// the replicas.
     pub failures_max: u32,
+    /// Whether [throttled](Self::is_throttled) pages must wait.
+    pub is_resting: bool,
     /// The token ranges that are streamed first.
     pub rebuilds: Rebuilds,
     jobs: BTreeMap<Job, Progress>,
     /// The sources in other regions, whose windows set the size and number of their pages.
-    far: BTreeMap<NodeId, Window>,
+    remote: Remote,
     /// For each local move by its first position, the sets of replicas of which a majority is read.
     majorities: BTreeMap<KeyHash, Vec<Nodes>>,
     /// The sources whose last request has failed.
@@ -144,7 +145,8 @@ impl Default for Streamer {
             failures_max: FAILURES_MAX,
             rebuilds: Rebuilds::default(),
             jobs: BTreeMap::new(),
-            far: BTreeMap::new(),
+            remote: Remote::default(),
+            is_resting: false,
             majorities: BTreeMap::new(),
             failing: BTreeSet::new(),
             lost: BTreeSet::new(),
@@ -227,18 +229,9 @@ impl Streamer {
                 self.jobs.insert(job, progress);
             }
         }
-        let region = |node| view.member(node).map(|member| &member.region);
-        // Windows outlast the pause between two groups of moves.
-        self.far.retain(|node, _| view.member(*node).is_some());
-        self.lost.clear();
-        for source in self.jobs.keys().map(|job| job.source) {
-            if region(source) != region(own) {
-                self.far.entry(source).or_insert(Window::YIELDING);
-            }
-            if is_lost(view, source) {
-                self.lost.insert(source);
-            }
-        }
+        let sources = || self.jobs.keys().map(|job| job.source);
+        self.remote.follow(view, own, sources());
+        self.lost = sources().filter(|source| is_lost(view, *source)).collect();
         let gone = before.keys().filter(|job| !self.jobs.contains_key(job));
         gone.map(progress::deletion).collect()
     }
@@ -278,122 +271,6 @@ impl Streamer {
         others.into_iter().map(job).collect()
     }
 
-    /// Picks the stream to advance next. Each range is read from one source at a time, to the end,
-    /// so later sources only need comparing. Different ranges start with different sources, and
-    /// other regions come last: see [`Self::waits_for_local_source`].
-    ///
-    /// Failing sources come last too, except for a periodic retry of corrupt pages. Corruption may
-    /// be repaired long before the other streams finish, and it is reported until a read succeeds.
-    /// The retry is cheap, because a source that is still corrupt refuses at once.
-    fn due(&self, unready: &[OwnershipChange], now_ms: u64) -> Option<Job> {
-        let (mut busy, mut asked) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
-        for (job, _) in self.jobs.iter().filter(|(_, progress)| progress.busy) {
-            busy.insert((job.from, job.until));
-            *asked.entry(job.source).or_default() += 1;
-        }
-        if busy.len() >= self.under_way_max {
-            return None;
-        }
-        // A slow source must not take all the request slots.
-        let pages_max = |source| match self.far.get(&source) {
-            _ if self.is_gone(source) => 1,
-            Some(window) => window.requests(),
-            None => PAGES_PER_SOURCE_MAX,
-        };
-        let is_free = |source| asked.get(&source).is_none_or(|n| *n < pages_max(source));
-        let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
-        let due = self.jobs.iter().filter(|(job, progress)| {
-            let idle = !progress.over && !busy.contains(&(job.from, job.until));
-            let idle = idle
-                && is_free(job.source)
-                && !self.waits_for_local_source(job)
-                && !self.waits_for_live_source(job)
-                && self.is_needed(job);
-            idle && progress.is_due(now_ms, self.pause_ms) && is_ready(job)
-        });
-        let turn = |(job, progress): &(&Job, &Progress)| {
-            let bytes = [job.from.0.to_be_bytes(), job.source.0.to_be_bytes()].concat();
-            (
-                !progress.may_be_repaired(now_ms),
-                progress.failures.min(self.failures_max),
-                // Sources that keep failing take turns, because one that refuses at once fails far
-                // more often than one that hangs.
-                (progress.failures >= self.failures_max).then_some(progress.due_ms),
-                self.majorities.contains_key(&job.from) && self.failing.contains(&job.source),
-                self.rebuilds.priority(job.from),
-                self.far.contains_key(&job.source),
-                progress.after.is_empty(),
-                xxh3_64(&bytes),
-            )
-        };
-        due.min_by_key(turn).map(|(job, _)| *job)
-    }
-
-    /// Whether a source is in this region, or a majority that it belongs to is still incomplete.
-    fn is_needed(&self, job: &Job) -> bool {
-        let sets = self.majorities.get(&job.from);
-        let Some(sets) = sets.filter(|_| self.far.contains_key(&job.source)) else {
-            return true;
-        };
-        let is_read = |source: &&NodeId| {
-            let source = **source;
-            self.jobs
-                .get(&Job { source, ..*job })
-                .is_some_and(|p| p.over)
-        };
-        let is_open = |set: &Nodes| set.iter().filter(is_read).count() < majority(set.len());
-        sets.iter()
-            .any(|set| set.contains(&job.source) && is_open(set))
-    }
-
-    /// Whether a source in another region should wait, because one in this region is streaming the
-    /// same range or is about to. A local source that fails does not block it.
-    fn waits_for_local_source(&self, job: &Job) -> bool {
-        let is_near = |job: &Job| !self.far.contains_key(&job.source);
-        let of = |source| Job {
-            source: NodeId(source),
-            ..*job
-        };
-        let mut same_range = self.jobs.range(of(0)..=of(u64::MAX));
-        // In a local move, a source that is merely busy does not send values across regions.
-        let is_local = self.majorities.contains_key(&job.from);
-        let is_advancing =
-            |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
-        // A source that is gone waits for this one instead.
-        let is_awaited = |other: &Job| is_near(other) && !self.is_gone(other.source);
-        !is_near(job) && same_range.any(|(other, p)| is_awaited(other) && is_advancing(p))
-    }
-
-    /// Whether a source has failed, and is marked lost or does not answer probes. No stream that
-    /// has a majority waits for it, because a hung source would cost each range a timeout.
-    fn is_gone(&self, source: NodeId) -> bool {
-        self.failing.contains(&source)
-            && (self.lost.contains(&source) || self.rebuilds.is_dead(source))
-    }
-
-    /// The nodes to probe: leaving replicas, and sources that have failed or are slow to answer.
-    pub fn suspects(&self, now_ms: u64) -> Vec<NodeId> {
-        let jobs = self.jobs.iter().filter(|(job, progress)| {
-            let is_slow = progress.busy && progress.is_due(now_ms, self.pause_ms);
-            is_slow || self.failing.contains(&job.source)
-        });
-        let mut nodes: BTreeSet<_> = jobs.map(|(job, _)| job.source).collect();
-        nodes.extend(self.rebuilds.suspects());
-        nodes.into_iter().collect()
-    }
-
-    /// Whether a source that is gone should wait, so that its timeout does not delay the others.
-    fn waits_for_live_source(&self, job: &Job) -> bool {
-        let of = |source| Job {
-            source: NodeId(source),
-            ..*job
-        };
-        let is_live = |(other, progress): (&Job, &Progress)| {
-            !self.is_gone(other.source) && !progress.over && progress.failures == 0
-        };
-        self.is_gone(job.source) && self.jobs.range(of(0)..=of(u64::MAX)).any(is_live)
-    }
-
     /// Returns the next page request, if one is due. Call [`PageRequest::compare`] before sending
     /// it. Ranges in `unready` are skipped, because they must be cleared first.
     pub fn next(
@@ -411,7 +288,7 @@ impl Streamer {
         );
         progress.due_ms = now_ms + pause_ms;
         progress.busy = true;
-        let window = self.far.get(&job.source);
+        let window = self.remote.window(job.source);
         Some(PageRequest {
             source: job.source,
             asked: StreamRange {
@@ -430,10 +307,10 @@ impl Streamer {
 
     /// Takes the size of a page that has arrived, and the time that its request took.
     pub fn handle_arrival(&mut self, request: &PageRequest, bytes: usize, took_ms: u64) {
-        if let Some(window) = self.far.get_mut(&request.source) {
-            let jobs = self.jobs.iter();
-            let busy = jobs.filter(|(job, progress)| job.source == request.source && progress.busy);
-            let in_flight = busy.count() * request.asked.bytes_max as usize;
+        let busy = self.jobs.iter().filter(|(_, progress)| progress.busy);
+        let sharing = busy.filter(|(job, _)| self.remote.is_shared(job.source, request.source));
+        let in_flight = sharing.count() * request.asked.bytes_max as usize;
+        if let Some(window) = self.remote.window_mut(request.source) {
             window.handle_ack(bytes, in_flight, took_ms);
         }
     }
@@ -508,10 +385,12 @@ impl Streamer {
         };
         progress.busy = false;
         progress.failures += 1;
-        self.failing.insert(request.source);
-        self.far
-            .entry(request.source)
-            .and_modify(Window::handle_failure);
+        // A source that stays down must not keep the window of its region small.
+        if self.failing.insert(request.source)
+            && let Some(window) = self.remote.window_mut(request.source)
+        {
+            window.handle_failure();
+        }
         let before = std::mem::replace(&mut progress.corrupt, corrupt);
         corrupt.is_some() && corrupt != before
     }
@@ -688,6 +567,7 @@ impl Progress {
 impl PageRequest {
     /// Adds a digest of this node's copy of the page and a fingerprint of the partition, so that
     /// the source can omit what matches. After the first source, this node has most of the data.
+    /// Returns the size of that copy.
     ///
     /// # Errors
     /// If the store fails. Corrupt or unreadable data is not an error.
@@ -696,7 +576,7 @@ impl PageRequest {
         store: &impl Store,
         fingerprints: &Fingerprints,
         view: &View,
-    ) -> Result<(), StoreError> {
+    ) -> Result<usize, StoreError> {
         let asked = &mut self.asked;
         let between = Between {
             view,
@@ -713,6 +593,8 @@ impl PageRequest {
             PAGE_ENTRIES_MAX as usize,
             asked.bytes_max as usize,
         );
+        let entries = held.iter().flat_map(|held| &held.entries);
+        let bytes = entries.map(|(key, entry)| key.len() + entry.len()).sum();
         let held = held.and_then(|held| {
             if held.entries.is_empty() {
                 Ok(None)
@@ -730,7 +612,7 @@ impl PageRequest {
             Ok(None) | Err(StoreError::Corrupt(_) | StoreError::Unreadable(_)) => {}
             Err(error) => return Err(error),
         }
-        Ok(())
+        Ok(bytes)
     }
 
     fn job(&self) -> Job {

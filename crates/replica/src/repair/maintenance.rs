@@ -620,7 +620,7 @@ pub(crate) fn read(
 }
 
 /// Whether an entry has a value in [`Family::Values`]. A corrupt entry may have one.
-fn has_separate_value(entry: &Bytes) -> bool {
+pub(crate) fn has_separate_value(entry: &Bytes) -> bool {
     let entry = entry.clone();
     match entry.first() {
         Some(&siblings::FORMAT) => siblings::decode(entry).map(|s| s.separate.is_some()),

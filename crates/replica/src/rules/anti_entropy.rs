@@ -6,6 +6,7 @@ use super::draft::{Draft, Held};
 use super::rebalance::merge_record;
 use super::strong::decode_register;
 use super::{Admitted, KeyLocation, ReadAnswers, Replica, RequestContext, refusal};
+use crate::rebalance::drain::confirm;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
 use crate::repair::digest::{Digest, register_dead_at};
@@ -19,6 +20,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::rebalance::CopiedEntry;
+use annulet_protocol::repair::{Confirm, Confirmed};
 use annulet_protocol::repair::{FORMERS_MAX, FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States, Versions};
@@ -40,6 +42,7 @@ impl Replica {
         questions: impl IntoIterator<Item = (u64, &'a RepairQuestion)>,
     ) -> ReadAnswers {
         let mut corrupt = Vec::new();
+        let mut touched = Vec::new();
         let answer = |(epoch, question): (u64, &RepairQuestion)| {
             let answer = match question {
                 RepairQuestion::Ranges(ranges) => {
@@ -47,6 +50,9 @@ impl Replica {
                 }
                 RepairQuestion::Parts(parts) => self.parts(context, epoch, fingerprints, parts),
                 RepairQuestion::List(list) => self.list(store, context, epoch, list),
+                RepairQuestion::Confirm(asked) => self
+                    .confirm(store, context, epoch, asked, &mut touched)
+                    .map(RepairAnswer::Confirmed),
                 RepairQuestion::Fetch(fetch) => {
                     self.fetch(store, context, epoch, fetch, &mut corrupt)
                 }
@@ -68,7 +74,7 @@ impl Replica {
         };
         ReadAnswers {
             answers: questions.into_iter().map(answer).collect(),
-            touched: Vec::new(),
+            touched,
             corrupt,
         }
     }
@@ -204,6 +210,37 @@ impl Replica {
             reached: cut.or(last),
             read_bytes,
         }))
+    }
+
+    /// The asker deletes what this confirms. So, unlike a listing, it is refused during a recovery
+    /// and waits for the sync.
+    fn confirm(
+        &self,
+        store: &impl Store,
+        context: RequestContext<'_>,
+        epoch: u64,
+        asked: &Confirm,
+        touched: &mut Vec<KeyHash>,
+    ) -> Result<Confirmed, Refusal> {
+        let token_range = (asked.from, asked.until);
+        let place =
+            self.readable(self.place_range(context, epoch, asked.bucket, token_range)?)?;
+        let records_max = (asked.records_max as usize).clamp(1, KEYS_MAX);
+        let limits = (records_max, 2 * PAGE_BYTES_MAX as usize);
+        let partitions = context.view.table.partitions;
+        let span = listing(partitions, asked.bucket, token_range, limits);
+        let page = store.range(Family::Records, &span).map_err(refusal)?;
+        let mut fingerprints = Vec::new();
+        for (key, entry) in page.entries {
+            if !fault!(self, ConfirmedUnsynced) {
+                touched.extend(parse_storage_key(&key).map(|(hash, ..)| hash));
+            }
+            fingerprints.extend(confirm::fingerprint(place.bucket.mode, key, entry));
+        }
+        let digest = fingerprints.iter().copied().reduce(|all, one| all ^ one);
+        let all = digest == Some(asked.digest);
+        fingerprints.retain(|_| !all);
+        Ok(Confirmed { all, fingerprints })
     }
 
     fn fetch(

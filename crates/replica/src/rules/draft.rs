@@ -235,9 +235,14 @@ impl Draft {
 
     /// Removes whatever is stored under a key.
     pub(super) fn remove(&mut self, key: &Bytes) {
+        self.remove_entry(key);
+        self.remove_value(key);
+    }
+
+    /// Removes a record that has no separate value.
+    pub(super) fn remove_entry(&mut self, key: &Bytes) {
         self.batch
             .push(Change::Delete(Family::Records, key.clone()));
-        self.remove_value(key);
         self.records.remove(key);
         self.siblings.insert(key.clone(), Held::default());
     }

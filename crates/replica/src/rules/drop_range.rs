@@ -6,6 +6,7 @@ use crate::hints::{self, store::HintRecord, store::StoredHint};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page;
+use crate::repair::maintenance::has_separate_value;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{Answer, Written};
@@ -37,6 +38,7 @@ impl Replica {
                 // The unreadable record stays, and may be readable when the range is regained.
                 (Err(_), Some(_)) => record_corruption(key, draft),
                 (Ok(Some(entry)), Some(digest)) if xxh3_64(&entry) != *digest => {}
+                (Ok(Some(entry)), _) if !has_separate_value(&entry) => draft.remove_entry(key),
                 // Delete even an unreadable record, because it might become readable later.
                 (Ok(Some(_)) | Err(_), _) => draft.remove(key),
             },

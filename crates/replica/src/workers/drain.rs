@@ -7,6 +7,7 @@ use crate::hints::store::Tally;
 use crate::rebalance::cleanup;
 use crate::rebalance::drain::{Drain, Ended, Round};
 use crate::rebalance::ownership::RangeOwnership;
+use crate::rebalance::throttle::Work;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
 use annulet_ring::rebalance::cleanup::draining;
@@ -27,6 +28,8 @@ const IDLE_REVIEW_FACTOR: u64 = 50;
 pub struct Drainer {
     drain: Drain,
     exchange: Exchange,
+    /// The cost of the last round, until its rest begins.
+    work: Option<Work>,
     /// The epoch in which no lost range was left. Only a new one can add any.
     drained_epoch: Option<u64>,
     logged: BTreeSet<String>,
@@ -45,7 +48,11 @@ pub struct Quarantine {
 
 /// The round whose requests are in flight.
 #[derive(Debug, Default)]
-struct Exchange(Option<Round>);
+struct Exchange {
+    round: Option<Round>,
+    /// The longest time that one of its current requests took.
+    took_ms: u64,
+}
 
 /// The replica that an action asks, or `None` for a write.
 type Job = Option<NodeId>;
@@ -65,7 +72,14 @@ impl Worker for Drainer {
         let store = node.local.store;
         let view = node.view();
         let now_ms = node.local.mono_ms;
-        if self.exchange.0.is_none() {
+        if let Some(work) = &mut self.work {
+            work.waited_ms += std::mem::take(&mut self.exchange.took_ms);
+        }
+        if self.exchange.round.is_none() {
+            if let Some(work) = self.work.take().filter(|_| node.has_clients) {
+                let until_ms = node.settings.moves.rested_ms(work, 1, now_ms);
+                return Ok(Pace::after(until_ms.saturating_sub(now_ms)));
+            }
             // A removed node keeps its data for the operator.
             if self.drained_epoch == Some(view.ordinal()) || view.member(node.id()).is_none() {
                 return Ok(Pace::UNTIL_WOKEN);
@@ -80,6 +94,7 @@ impl Worker for Drainer {
             let Some(round) = round? else {
                 return Ok(Pace::after(POLL_MS));
             };
+            self.work = Some(Work::begin(round.bytes(), now_ms));
             self.exchange.begin(round, plan);
         } else if let Some(ended) = self.exchange.advance(node, plan) {
             self.report_corruption(&ended, plan);
@@ -170,7 +185,7 @@ impl Worker for Quarantine {
     ) -> Result<Pace, StoreError> {
         let store = node.local.store;
         let long_ms = self.delay_ms(node.settings);
-        if self.exchange.0.is_none() {
+        if self.exchange.round.is_none() {
             let quarantined = Tally::of(store)?.quarantined;
             plan.set_backlog(quarantined);
             if quarantined == 0 {
@@ -200,18 +215,21 @@ impl Exchange {
         for (replica, operations) in round.questions() {
             plan.ask(Some(replica), Request::new(replica, operations, TIMEOUT_MS));
         }
-        self.0 = Some(round);
+        self.round = Some(round);
     }
 
     fn take(&mut self, job: Job, outcome: Outcome) {
-        if let (Some(round), Some(replica), Some(answers)) = (&mut self.0, job, outcome.answers()) {
+        if let (Some(round), Some(replica), Outcome::Answers(answers, took_ms)) =
+            (&mut self.round, job, outcome)
+        {
+            self.took_ms = self.took_ms.max(took_ms);
             round.take(replica, &answers);
         }
     }
 
     /// Sends the records that replicas lack, or else ends the round.
     fn advance(&mut self, node: &Node<'_, impl Store>, plan: &mut Plan<Job>) -> Option<Ended> {
-        let next = self.0.take()?.end(node.local.store, node.view());
+        let next = self.round.take()?.end(node.local.store, node.view());
         next.map(|round| self.begin(round, plan)).err()
     }
 }

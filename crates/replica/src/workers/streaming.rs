@@ -5,6 +5,7 @@ use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::rebalance::rebuild::PROBE_EVERY_MS;
 use crate::rebalance::stream::PageRequest;
 use crate::rebalance::stream::clear::RangeClearer;
+use crate::rebalance::throttle::{Slot, Slots};
 use crate::repair::anti_entropy::Local;
 use crate::repair::inheritance::Inheritance;
 use crate::rules::Task;
@@ -33,7 +34,15 @@ pub struct Streaming {
     probe_ms: u64,
     /// The pages that did not fit on the disk, each with the time at which it is retried.
     held: Vec<(u64, PageRequest)>,
+    slots: Slots,
     bytes: u64,
+}
+
+/// A page in flight. It has a slot if it is [throttled](crate::rebalance::throttle).
+#[derive(Debug)]
+pub struct Page {
+    request: PageRequest,
+    slot: Option<Slot>,
 }
 
 /// An action of [`Streaming`].
@@ -45,12 +54,12 @@ pub enum Job {
     Tidy,
     /// Probing these nodes.
     Probe(Vec<NodeId>),
-    /// Reading the local data of a page, and the result.
-    Compare(PageRequest, Result<(), StoreError>),
+    /// Reading the local data of a page, and its size.
+    Compare(Page, Result<usize, StoreError>),
     /// Fetching a page.
-    Fetch(PageRequest),
+    Fetch(Page),
     /// Storing a page of this many bytes.
-    Merge(PageRequest, Vec<Task>, u64),
+    Merge(Page, Vec<Task>, u64),
 }
 
 impl Worker for Streaming {
@@ -78,9 +87,17 @@ impl Worker for Streaming {
         for (_, request) in self.held.extract_if(.., |(ms, _)| *ms <= now_ms) {
             streamer.put_off(&request, now_ms);
         }
-        while let Some(request) = streamer.next(node.id(), &unready, now_ms) {
-            plan.start(Job::Compare(request, Ok(())), Action::Read);
-        }
+        let limits = node.settings.moves;
+        let wait_ms = loop {
+            let wait_ms = self.slots.wait_ms(limits, now_ms) * u64::from(node.has_clients);
+            streamer.is_resting = wait_ms > 0;
+            let Some(request) = streamer.next(node.id(), &unready, now_ms) else {
+                break wait_ms;
+            };
+            let is_throttled = node.has_clients && streamer.is_throttled(&request);
+            let slot = is_throttled.then(|| self.slots.take(limits, now_ms));
+            plan.start(Job::Compare(Page { request, slot }, Ok(0)), Action::Read);
+        };
         if self.probe_ms <= now_ms {
             let suspects = streamer.suspects(now_ms);
             self.probe_ms = now_ms + PROBE_EVERY_MS;
@@ -97,7 +114,11 @@ impl Worker for Streaming {
         let mut meter = node.shared.rate_meter.lock();
         meter.sample(now_ms, states, self.bytes);
         let is_moving = !view.table.joint.is_empty() || !unready.is_empty();
-        Ok(Pace::idle(if is_moving { POLL_MS } else { PROBE_EVERY_MS }))
+        Ok(match (is_moving, wait_ms) {
+            (false, _) => Pace::idle(PROBE_EVERY_MS),
+            (true, 0) => Pace::idle(POLL_MS),
+            (true, _) => Pace::after(wait_ms.min(POLL_MS)),
+        })
     }
 
     fn handle(
@@ -108,10 +129,6 @@ impl Worker for Streaming {
         plan: &mut Plan<Job>,
     ) {
         let now_ms = node.local.mono_ms;
-        if let Job::Merge(request, ..) = &job {
-            let obsolete = node.shared.streamer.lock().obsolete_progress(request);
-            plan.write(Job::Tidy, Vec::from_iter(obsolete));
-        }
         match job {
             Job::Clear => self.is_clearing = false,
             Job::Tidy => {}
@@ -121,30 +138,39 @@ impl Worker for Streaming {
                     take_probe(node, &suspects, &reached, plan);
                 }
             }
-            Job::Compare(request, Ok(())) => fetch(node, request, plan),
-            Job::Compare(request, Err(error)) => {
+            Job::Compare(mut page, Ok(bytes)) => {
+                page.add_cost(bytes, 0);
+                fetch(node, page, plan);
+            }
+            Job::Compare(page, Err(error)) => {
                 let what = "failed to read local data of a token range that is being streamed";
                 plan.fail(what, error);
+                let request = self.end(node, page);
                 node.shared.streamer.lock().put_off(&request, now_ms);
             }
-            Job::Fetch(request) => self.take_reply(node, request, outcome, plan),
-            Job::Merge(request, tasks, bytes) => match outcome.answers() {
-                Some(answers) if answers.iter().any(is_full) => self.hold(node, request),
-                Some(answers) => {
-                    let mut streamer = node.shared.streamer.lock();
-                    streamer.handle_done(&request, &tasks, &answers);
-                    self.bytes += bytes;
-                    plan.count(bytes);
-                    plan.notify(Notice::Copied(bytes));
+            Job::Fetch(page) => self.take_reply(node, page, outcome, plan),
+            Job::Merge(page, tasks, bytes) => {
+                let request = self.end(node, page);
+                let mut streamer = node.shared.streamer.lock();
+                let obsolete = streamer.obsolete_progress(&request);
+                plan.write(Job::Tidy, Vec::from_iter(obsolete));
+                match outcome.answers() {
+                    Some(answers) if answers.iter().any(is_full) => self.hold(node, request),
+                    Some(answers) => {
+                        streamer.handle_done(&request, &tasks, &answers);
+                        self.bytes += bytes;
+                        plan.count(bytes);
+                        plan.notify(Notice::Copied(bytes));
+                    }
+                    // The write stage is full, so the source is not at fault.
+                    None => streamer.put_off(&request, now_ms),
                 }
-                // The write stage is full, so the source is not at fault.
-                None => node.shared.streamer.lock().put_off(&request, now_ms),
-            },
+            }
         }
     }
 
     fn read(local: &Local<'_, impl Store>, mut job: Job) -> Job {
-        if let Job::Compare(request, result) = &mut job {
+        if let Job::Compare(Page { request, .. }, result) = &mut job {
             *result = request.compare(local.store, local.fingerprints, local.context.view);
         }
         job
@@ -189,7 +215,7 @@ impl Streaming {
     fn take_reply<S>(
         &mut self,
         node: &Node<'_, S>,
-        request: PageRequest,
+        mut page: Page,
         outcome: Outcome,
         plan: &mut Plan<Job>,
     ) {
@@ -198,12 +224,16 @@ impl Streaming {
             _ => (None, 0),
         };
         let mut streamer = node.shared.streamer.lock();
+        if let Some(Answer::Copied(copied)) = answer {
+            streamer.handle_arrival(&page.request, copied.bytes(), took_ms);
+            drop(streamer);
+            page.add_cost(copied.bytes(), took_ms);
+            return self.merge(node, page, copied, plan);
+        }
+        // A failure needs no rest.
+        page.slot.iter_mut().for_each(|slot| slot.work.bytes = 0);
+        let request = self.end(node, page);
         match answer {
-            Some(Answer::Copied(page)) => {
-                streamer.handle_arrival(&request, page.bytes(), took_ms);
-                drop(streamer);
-                self.merge(node, request, page, plan);
-            }
             Some(Answer::Refused(refusal)) => match refusal.kind {
                 // The source is up, but overloaded.
                 RefusalKind::Overloaded | RefusalKind::TooLate => {
@@ -220,27 +250,31 @@ impl Streaming {
         }
     }
 
-    fn merge<S>(
-        &mut self,
-        node: &Node<'_, S>,
-        request: PageRequest,
-        page: Copied,
-        plan: &mut Plan<Job>,
-    ) {
+    fn merge<S>(&mut self, node: &Node<'_, S>, page: Page, copied: Copied, plan: &mut Plan<Job>) {
         // Catching up on a range that it already holds may use most of the disk reserve, but not
         // all. A page without missing entries still records the progress.
         let is_new = |entry: &CopiedEntry| !is_held(node.view(), &entry.key, node.id());
-        if !page.entries.is_empty() && !node.takes_copies
-            || !node.takes_moves && page.entries.iter().any(is_new)
+        if !copied.entries.is_empty() && !node.takes_copies
+            || !node.takes_moves && copied.entries.iter().any(is_new)
         {
+            let request = self.end(node, page);
             return self.hold(node, request);
         }
-        let bytes = page.bytes() as u64;
+        let bytes = copied.bytes() as u64;
         let streamer = node.shared.streamer.lock();
-        let tasks = streamer.handle_answer(&request, page);
-        let priority = streamer.rebuilds.priority(request.asked.from);
+        let tasks = streamer.handle_answer(&page.request, copied);
+        let priority = streamer.rebuilds.priority(page.request.asked.from);
         let action = Action::Merge(tasks.clone(), priority);
-        plan.start(Job::Merge(request, tasks, bytes), action);
+        plan.start(Job::Merge(page, tasks, bytes), action);
+    }
+
+    /// Begins the rest after a page.
+    fn end<S>(&mut self, node: &Node<'_, S>, page: Page) -> PageRequest {
+        if let Some(slot) = page.slot {
+            let limits = node.settings.moves;
+            self.slots.release(limits, slot, node.local.mono_ms);
+        }
+        page.request
     }
 
     /// This node's disk is full. The source is not at fault, and fetching more would be useless.
@@ -250,14 +284,24 @@ impl Streaming {
     }
 }
 
-fn fetch<S>(node: &Node<'_, S>, request: PageRequest, plan: &mut Plan<Job>) {
+impl Page {
+    fn add_cost(&mut self, bytes: usize, waited_ms: u64) {
+        if let Some(Slot { work, .. }) = &mut self.slot {
+            work.bytes = work.bytes.max(bytes);
+            work.waited_ms += waited_ms;
+        }
+    }
+}
+
+fn fetch<S>(node: &Node<'_, S>, page: Page, plan: &mut Plan<Job>) {
+    let request = &page.request;
     let page_bytes = request.asked.bytes_max as usize;
     let operations = vec![Operation::StreamRange(request.asked.clone())];
     let asked = Request {
         reply_bytes_max: request_bytes_max(node.view().value_bytes_max as usize) + page_bytes,
         ..Request::new(request.source, operations, TIMEOUT_MS)
     };
-    plan.ask(Job::Fetch(request), asked);
+    plan.ask(Job::Fetch(page), asked);
 }
 
 /// Learns which of this node's moves are rebuilds, and which sources are down.

@@ -15,6 +15,7 @@ use annulet_protocol::ids::Incarnation;
 use annulet_protocol::message::Answer;
 use annulet_protocol::rebalance::{Copied, CopiedEntry};
 use annulet_protocol::timestamp::Stamp;
+use annulet_protocol::view::MemberState;
 use annulet_protocol::workers::WorkerState;
 use bytes::Bytes;
 
@@ -29,6 +30,10 @@ pub(crate) fn settings() -> Settings {
         replicate_after_ms: 0,
         corruption_wait_ms: 0,
         disk_full_ms: 10_000,
+        moves: throttle::Limits {
+            cores: 2,
+            bytes_per_second_min: 4_000_000,
+        },
         max_bytes: None,
     }
 }
@@ -58,6 +63,7 @@ struct Bench<W, S> {
     view: View,
     shared: Shared,
     takes_copies: bool,
+    has_clients: bool,
 }
 
 impl<W: Worker, S: Store> Bench<W, S> {
@@ -69,6 +75,7 @@ impl<W: Worker, S: Store> Bench<W, S> {
             view: three_of_four(vec![Bucket::new(1, "one")]),
             shared: Shared::default(),
             takes_copies: true,
+            has_clients: false,
         }
     }
 
@@ -96,6 +103,7 @@ impl<W: Worker, S: Store> Bench<W, S> {
         let settings = settings();
         let mut node = node(local, &self.shared, &settings);
         node.takes_copies = self.takes_copies;
+        node.has_clients = self.has_clients;
         self.runner.turn(&node, outcomes)
     }
 }
@@ -271,4 +279,25 @@ fn a_page_that_outlives_its_stream_leaves_no_progress() {
         writes[..],
         [Mutation::Task(Task::Note { value: None, .. })]
     ));
+}
+
+#[test]
+fn beside_clients_a_move_has_two_pages_in_flight_unless_it_is_a_rebuild() {
+    for (has_clients, is_dead, pages) in [(false, false, 16), (true, false, 2), (true, true, 16)] {
+        let mut bench = Bench::new(streaming::Streaming::default(), MemoryStore::default());
+        let mut members: Vec<_> = bench.view.members.iter().cloned().collect();
+        members[2].state = MemberState::Leaving;
+        bench.view.members = members.into();
+        bench.view = opened(&bench.view, &[0, 1, 3]);
+        (0..5).for_each(|_| bench.view.table.halve());
+        bench.has_clients = has_clients;
+        let mut streamer = bench.shared.streamer.lock();
+        streamer.rebuilds.handle_probe(NodeId(3), !is_dead);
+        drop(streamer);
+        let actions = bench.turn(0, Vec::new()).actions;
+        let reads = actions
+            .iter()
+            .filter(|(_, one)| matches!(one, Action::Read));
+        assert_eq!(reads.count(), pages);
+    }
 }

@@ -17,6 +17,9 @@
 //! An unreachable node delays a pass by a full request timeout. Such nodes are therefore retried a
 //! few at a time, and only in some passes. Moves that wait for them cannot finish anyway.
 //!
+//! An epoch costs every node and client some work. So the moves that have finished are closed
+//! together, once they are half of those in progress or a second has passed.
+//!
 //! A pass over a large cluster takes many seconds, so its step may change more lists than one epoch
 //! can. The following passes then propose the rest of that step, without asking or planning.
 //!
@@ -56,8 +59,10 @@ pub const QUESTION_MS: u64 = 2_000;
 /// The most concurrent moves in any cluster. Released clients reject a view with more than
 /// [`JOINT_MAX`], and moves that cannot finish need some of those.
 const MOVES_MAX: usize = JOINT_MAX - Limits::TOTAL_BASE;
-/// The most concurrent moves to one node, and from one.
+/// The most concurrent moves to one node, and from one, unless the partitions are small.
 const NODE_MOVES_MAX: usize = 16;
+/// Finished moves wait for others until this many milliseconds after the last step.
+const GATHER_MS: u64 = 1_000;
 /// The default of [`Controller::handing_ms`]. It is long because the wait blocks nothing else, data
 /// that only that node has would be lost, and a restart may take minutes.
 const HANDING_MS: u64 = 600_000;
@@ -94,6 +99,8 @@ pub struct Controller {
     pause_ms: u64,
     /// The ordinal of the last epoch that needed no change, and the nodes then short of disk space.
     still: Option<(u64, Shortage)>,
+    /// The ordinal of the epoch that the last step made, and the time of its pass.
+    stepped: Option<(u64, u64)>,
     /// The next pause if work is still in progress.
     soon_ms: u64,
     /// The rest of a step that exceeds one epoch. It applies only directly after the last part.
@@ -171,9 +178,20 @@ pub struct Findings {
     pub filling: Vec<NodeId>,
     /// The nodes whose disks limit the moves to them.
     pub tight: Vec<(NodeId, Room)>,
+    /// The further moves that a node may have at a time, because the partitions are small.
+    pub extra_moves: usize,
 }
 
 impl Findings {
+    /// The limits on concurrent moves.
+    pub fn limits(&self, view: &View) -> Limits {
+        Limits {
+            arriving: NODE_MOVES_MAX + self.extra_moves,
+            giving: NODE_MOVES_MAX + self.extra_moves,
+            ..limits(view)
+        }
+    }
+
     /// The input of [`reconcile::follow`], given the nodes without a recent heartbeat.
     pub fn missing<'a>(&'a self, absent: &'a [NodeId]) -> Missing<'a> {
         Missing {
@@ -199,6 +217,7 @@ impl Default for Controller {
             last_pass_ms: 0,
             pause_ms: EVERY_MS,
             still: None,
+            stepped: None,
             soon_ms: SOON_MS,
             rest: None,
             confirmations: Confirmations::default(),
@@ -289,6 +308,7 @@ impl Controller {
 
     fn pause(&mut self, view: &View, found: bool, took_ms: u64) -> u64 {
         if found {
+            self.stepped = Some((view.ordinal() + 1, self.last_pass_ms));
             self.soon_ms = SOON_MS;
             return SOON_MS.max(took_ms);
         }
@@ -393,7 +413,17 @@ impl Controller {
             silent,
             filling: self.disks.filling(),
             tight: self.disks.tight().to_vec(),
+            extra_moves: self.disks.extra_moves(),
         }
+    }
+
+    /// Whether the next step should wait for more moves to finish. It does not wait after another
+    /// proposer's change, such as an operator's command, or while a node is unreachable.
+    fn gathers(&self, view: &View, found: &Findings, now_ms: u64) -> bool {
+        let is_recent = |(epoch, at_ms)| epoch == view.ordinal() && now_ms < at_ms + GATHER_MS;
+        self.stepped.is_some_and(is_recent)
+            && found.silent.is_empty()
+            && 2 * found.done.len() < view.table.joint.len()
     }
 }
 
@@ -472,7 +502,11 @@ impl Look {
                 return Effect::Done(None);
             }
         }
-        Effect::Plan(controller.findings(self))
+        let found = controller.findings(self);
+        if matches!(self.stage, Stage::Copies) && controller.gathers(&self.view, &found, now_ms) {
+            return Effect::Done(None);
+        }
+        Effect::Plan(found)
     }
 
     /// Handles the planned record. `None` means that there is nothing to do, or planning failed.

@@ -14,7 +14,7 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_ring::cluster::Plan;
 use annulet_ring::metadata::{apply, propose_join, propose_member};
 use annulet_ring::placement::replicas::{current_lists, next_lists};
-use annulet_ring::rebalance::controller::{Controller, Effect, Look, limits};
+use annulet_ring::rebalance::controller::{Controller, Effect, Look};
 use annulet_ring::rebalance::reconcile;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -172,7 +172,8 @@ impl World {
                 Effect::Plan(found) => {
                     let over = (&found.done[..], &found.handed[..]);
                     let missing = found.missing(&found.silent);
-                    let record = reconcile::follow(&view, change, over, missing, limits(&view));
+                    let limits = found.limits(&view);
+                    let record = reconcile::follow(&view, change, over, missing, limits);
                     look.handle_plan(record.unwrap())
                 }
                 Effect::Done(record) => return record,

@@ -18,6 +18,7 @@ use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::rebalance::throttle;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Task;
@@ -37,6 +38,8 @@ const CORRUPTION_WAIT_MS: u64 = 2_500;
 const REPLICATE_AFTER_MS: u64 = 500;
 /// The limit of the forwarding queues on every other node, which a cut soon exceeds.
 const SMALL_QUEUE_BYTES: u64 = 400;
+/// The minimum rates of moves. Simulated pages are tiny, so they rest only at the second.
+const MOVE_RATES: [u64; 2] = [4_000_000, 40_000];
 /// The least time between two searches of a bucket for expired values.
 const SEARCH_MS: u64 = 1_000;
 
@@ -103,6 +106,10 @@ impl Background {
                 replicate_after_ms: REPLICATE_AFTER_MS,
                 corruption_wait_ms: CORRUPTION_WAIT_MS * u64::from(!restores_at_once),
                 disk_full_ms: 0,
+                moves: throttle::Limits {
+                    cores: 2,
+                    bytes_per_second_min: MOVE_RATES[0],
+                },
                 max_bytes: Some((u64::MAX, u64::MAX)),
             },
             timers: BTreeSet::new(),
@@ -124,11 +131,16 @@ impl World {
         at.unready = ownership.unready;
         let settings = &mut self.servers[server].background.settings;
         settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
+        settings.moves.bytes_per_second_min = MOVE_RATES[server % 2];
         #[allow(unused_mut)]
         let mut drain = Drain::default();
         #[cfg(feature = "faults")]
-        if self.options.fault == Fault::Lists(ListsFault::DroppedEarly) {
-            drain.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
+        match self.options.fault {
+            Fault::Lists(ListsFault::DroppedEarly) => {
+                drain.fault = Some(annulet_replica::rules::Fault::DroppedEarly);
+            }
+            Fault::Copy(fault) => drain.fault = Some(fault),
+            _ => {}
         }
         let mut all = vec![
             driven(workers::erasure::BucketRemoval::default(), settings),

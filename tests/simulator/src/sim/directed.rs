@@ -5,9 +5,10 @@
 //!
 //! # Layout
 //! - this file: the steps that scripts are made of
-//! - `eviction`, `purging`, `recovery`: the scripts
+//! - `eviction`, `moves`, `purging`, `recovery`: the scripts
 
 pub mod eviction;
+pub mod moves;
 pub mod purging;
 pub mod recovery;
 

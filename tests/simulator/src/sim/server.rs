@@ -347,7 +347,8 @@ impl World {
                 Operation::Read(_)
                 | Operation::ReadRegister(_)
                 | Operation::Scan(_)
-                | Operation::StreamRange(_) => {
+                | Operation::StreamRange(_)
+                | Operation::Repair(RepairQuestion::Confirm(_)) => {
                     point = point.max(read_point);
                     found.next().expect("one answer for each read")
                 }

@@ -345,16 +345,17 @@ impl World {
         }
         let epoch = self.servers[server].view.ordinal();
         let mut pieces = Pieces::new(mutations);
+        let mut all = Vec::new();
         while let Some(piece) = pieces.next(self.scenario.turn()) {
             let piece: Vec<_> = piece.into_iter().map(|one| (epoch, one)).collect();
             let (answers, _) = self.decide_writes(server, &piece);
             self.log(|| format!("s{server} applies {piece:?}: {answers:?}"));
-            pieces.answers.extend(answers);
+            all.extend(answers);
         }
         if is_durable {
             let synced = self.servers[server].store.sync();
             synced.expect("a store in memory does not fail");
         }
-        pieces.answers
+        all
     }
 }

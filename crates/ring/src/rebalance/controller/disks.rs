@@ -19,6 +19,7 @@ pub(super) struct Disks {
     reports: BTreeMap<NodeId, Report>,
     /// The nodes that can take fewer partitions than a node may receive at a time, sorted by id.
     tight: Vec<(NodeId, Room)>,
+    extra_moves: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,7 +76,7 @@ impl Disks {
             let is_recent = now_ms.saturating_sub(report.at_ms) < REPORT_MS;
             view.member(*node).is_some() && (is_recent || polled.contains_key(node))
         });
-        self.tight = self.estimate(view);
+        (self.tight, self.extra_moves) = self.estimate(view);
     }
 
     /// The nodes whose disks are filling up, sorted by id.
@@ -89,6 +90,11 @@ impl Disks {
         &self.tight
     }
 
+    /// How many moves a node may have beyond [`NODE_MOVES_MAX`]. None until sizes are reported.
+    pub(super) fn extra_moves(&self) -> usize {
+        self.extra_moves
+    }
+
     /// The nodes for which moves may be waiting, each with the time of its report.
     pub(super) fn short(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let has_no_room = |node: &NodeId| {
@@ -100,7 +106,7 @@ impl Disks {
         short.map(|(node, report)| (*node, report.at_ms))
     }
 
-    fn estimate(&self, view: &View) -> Vec<(NodeId, Room)> {
+    fn estimate(&self, view: &View) -> (Vec<(NodeId, Room)>, usize) {
         let measured = || {
             self.reports
                 .iter()
@@ -112,18 +118,21 @@ impl Disks {
             *bytes = bytes.saturating_add(space.stored_bytes);
             *replicas += u64::from(report.held);
         }
+        let largest = regions.values().map(|(bytes, replicas)| bytes / replicas);
+        let fitting = largest.max().map_or(0, |bytes| MOVING_BYTES / bytes.max(1));
+        let moves = fitting.clamp(NODE_MOVES_MAX as u64, SMALL_MOVES_MAX);
         let tight = measured().filter_map(|(member, report, space)| {
             let sizes = regions.get(member.region.as_str());
             let partition_bytes = sizes.map_or(0, |(bytes, replicas)| bytes / replicas);
             let needed_bytes = partition_bytes.saturating_mul(1 << report.overruns.0);
-            Some((member.id, room(&space, needed_bytes)?))
+            Some((member.id, room(&space, needed_bytes, moves)?))
         });
-        tight.collect()
+        (tight.collect(), moves as usize - NODE_MOVES_MAX)
     }
 }
 
-/// The room of a disk for partitions of this size. `None` if it limits nothing.
-fn room(space: &DiskSpace, partition_bytes: u64) -> Option<Room> {
+/// The room of a disk for partitions of this size. `None` if it can take all `moves`.
+fn room(space: &DiskSpace, partition_bytes: u64, moves: u64) -> Option<Room> {
     if !space.can_catch_up() {
         return Some(Room::Stalled);
     }
@@ -132,9 +141,13 @@ fn room(space: &DiskSpace, partition_bytes: u64) -> Option<Room> {
     }
     let margin_bytes = space.reserve_bytes / MARGIN_DIVISOR;
     let count = space.headroom_bytes().saturating_sub(margin_bytes) / partition_bytes.max(1);
-    (count < NODE_MOVES_MAX as u64).then_some(Room::Partitions(count as u8))
+    (count < moves).then_some(Room::Partitions(count as u8))
 }
 
+/// A moving partition needs joint quorums, so a node has more moves than usual only up to this
+/// size in all, and up to this number.
+const MOVING_BYTES: u64 = 1 << 30;
+const SMALL_MOVES_MAX: u64 = 64;
 /// The margin is this fraction of the reserve, because free space hovers as the store compacts.
 const MARGIN_DIVISOR: u64 = 8;
 /// The most doublings of an estimate, and how long they last.

@@ -5,6 +5,7 @@ use crate::cluster::Plan;
 use crate::metadata::{apply, propose_join, propose_member};
 use crate::placement::planner::Limits;
 use annulet_protocol::bucket::Bucket;
+use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::{ListPlace, MemberChange, MemberGone};
@@ -501,6 +502,52 @@ fn passes_back_off_while_moves_are_unfinished() {
     let long = controller.handle_end(&view, true, 300);
     assert_eq!(long, 300, "the pause should be as long as a slow pass");
     assert_eq!(controller.handle_end(&view, false, 0), SOON_MS);
+}
+
+#[test]
+fn finished_moves_are_closed_together_unless_the_step_is_urgent() {
+    let (before, view) = (active(), moving());
+    let moves = view.table.joint.len();
+    let closes = |last: &View, done: usize, now_ms, down: Option<NodeId>| {
+        let place = |joint: &Joint| ListPlace {
+            partition: joint.partition,
+            since: view.table.lists_epoch(joint.partition),
+        };
+        let says = |node, question: &MetadataQuestion| {
+            let mut said = answer(&view, question);
+            if let MetadataAnswer::Copied(report) = &mut said {
+                report.over = view.table.joint.iter().take(done).map(place).collect();
+            }
+            Some(said).filter(|_| Some(node) != down)
+        };
+        let mut controller = Controller::default();
+        controller.handle_end(last, true, 0);
+        look(&mut controller, &view, now_ms, says).is_some()
+    };
+    assert!(!closes(&before, 1, GATHER_MS - 1, None));
+    assert!(closes(&before, 1, GATHER_MS, None));
+    assert!(closes(&before, moves.div_ceil(2), 0, None));
+    assert!(closes(&joined(), 1, 0, None), "another node has proposed");
+    let next = next_lists(&view, &view.table.joint[0]).concat();
+    let leaving = view.members.ids().iter().find(|id| !next.contains(id));
+    assert!(closes(&before, 1, 0, leaving.copied()));
+}
+
+#[test]
+fn only_small_partitions_move_in_larger_groups() {
+    let view = first(3);
+    let moves = |partition_bytes: u64| {
+        let mut space = DiskSpace::default();
+        space.stored_bytes = 4 * partition_bytes;
+        let report = MetadataAnswer::Copied(CopiesOver {
+            disk: Some(space),
+            ..CopiesOver::default()
+        });
+        let mut controller = Controller::default();
+        controller.record(&view, &[NodeId(1)], &[(NodeId(1), report)], 0);
+        NODE_MOVES_MAX + controller.disks.extra_moves()
+    };
+    assert_eq!([0, 32 << 20, 4 << 30].map(moves), [64, 32, 16]);
 }
 
 #[test]

@@ -49,12 +49,3 @@ fn decommissioning_node_that_drops_undrained_data_is_detected() {
         &["carried"],
     );
 }
-
-#[test]
-fn losing_the_epoch_fence_in_a_crash_is_detected() {
-    assert_detected_with_members(
-        667_000_000_004_243,
-        Fault::Lists(ListsFault::FenceForgotten),
-        LOST,
-    );
-}

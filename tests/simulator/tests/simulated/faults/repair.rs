@@ -3,7 +3,7 @@
 use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::detection::assert_detected_with_repair;
-use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
+use annulet_simulator::sim::directed::{self, Stage, Step, moves, purging, recovery};
 use annulet_simulator::sim::{Fault, ListsFault, RepairFault as Repair};
 
 fn assert_detected_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
@@ -226,4 +226,22 @@ fn restore_that_ignores_the_floor_of_an_absent_key_is_detected() {
 fn metadata_voter_that_recovers_from_too_few_peers_is_detected() {
     let fault = Fault::Metadata(MetadataFault::RecoversEarly);
     assert_detected_in(recovery::a_vote_is_torn, fault, "agreement");
+}
+
+#[test]
+fn losing_the_epoch_fence_in_a_crash_is_detected() {
+    let fault = Fault::Lists(ListsFault::FenceForgotten);
+    assert_detected_in(moves::streamed_replicas_restart, fault, "lost");
+}
+
+#[test]
+fn confirming_a_drained_page_before_its_sync_is_detected() {
+    let fault = Fault::Replica(Replica::ConfirmedUnsynced);
+    assert_detected_in(moves::a_drained_write_is_not_synced, fault, "carried");
+}
+
+#[test]
+fn taking_an_empty_confirmation_as_equal_is_detected() {
+    let fault = Fault::Copy(Replica::EmptyTakenAsEqual);
+    assert_detected_in(purging::a_drain_outlasts_the_grace, fault, "carried");
 }

@@ -11,12 +11,12 @@ use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport, RepairRequest,
 };
 use annulet_protocol::repair::{
-    Buckets, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending,
-    RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States,
+    Buckets, Confirm, Confirmed, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey,
+    Parts, Pending, RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States,
 };
 use annulet_protocol::timestamp::Stamp;
 
-fn questions() -> [(&'static str, RepairQuestion); 6] {
+fn questions() -> [(&'static str, RepairQuestion); 7] {
     let bucket = BUCKET;
     let from = KeyHash(0);
     let until = KeyHash(u64::MAX);
@@ -38,7 +38,15 @@ fn questions() -> [(&'static str, RepairQuestion); 6] {
         bytes_max: 4_096,
         recovering: false,
     };
+    let confirm = Confirm {
+        bucket,
+        from,
+        until,
+        records_max: 4,
+        digest: 4,
+    };
     [
+        ("repair_confirm", RepairQuestion::Confirm(confirm)),
         ("repair_ranges", RepairQuestion::Ranges(ranges.clone())),
         ("repair_pending", RepairQuestion::Pending(ranges)),
         (
@@ -60,7 +68,7 @@ fn questions() -> [(&'static str, RepairQuestion); 6] {
     ]
 }
 
-fn answers() -> [(&'static str, RepairAnswer); 6] {
+fn answers() -> [(&'static str, RepairAnswer); 7] {
     let state = RangeState {
         fingerprint: Some(7),
         closed: Stamp::at(30),
@@ -105,7 +113,12 @@ fn answers() -> [(&'static str, RepairAnswer); 6] {
         hints: vec![Some(Stamp(5)), None],
         draining: vec![(KeyHash(2), KeyHash(3))],
     };
+    let confirmed = Confirmed {
+        all: false,
+        fingerprints: vec![4],
+    };
     [
+        ("repair_confirmed", RepairAnswer::Confirmed(confirmed)),
         ("repair_formers", RepairAnswer::States(moving)),
         ("repair_pending", RepairAnswer::Pending(pending)),
         ("repair_states", RepairAnswer::States(states)),

@@ -61,7 +61,7 @@ fn carry_out_from(
     }
 }
 
-fn ask(cluster: &Cluster, round: &mut Round, silent: Option<NodeId>) {
+pub(super) fn ask(cluster: &Cluster, round: &mut Round, silent: Option<NodeId>) {
     for (replica, operations) in round.questions().collect::<Vec<_>>() {
         if Some(replica) != silent {
             let operations = operations.into_iter();
@@ -78,6 +78,14 @@ fn answer(cluster: &Cluster, replica_id: NodeId, operation: Operation) -> Answer
             let (replica, store) = &cluster.servers[replica_id.0 as usize - 1];
             let asked = [(cluster.view.epoch, &read)];
             let mut read = replica.read(store, cluster.context(), asked);
+            read.answers.remove(0)
+        }
+        Operation::Repair(question) => {
+            let at = replica_id.0 as usize - 1;
+            let (replica, store) = &cluster.servers[at];
+            let asked = [(cluster.view.epoch, &question)];
+            let fingerprints = &cluster.fingerprints[at];
+            let mut read = replica.answer_repairs(store, cluster.context(), fingerprints, asked);
             read.answers.remove(0)
         }
         Operation::Write(write) => decide(Mutation::Write(write)),
@@ -283,6 +291,8 @@ fn record_of_a_deleted_bucket_is_neither_sent_nor_reported_corrupt() {
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
     ask(&cluster, &mut round, None);
+    let mut round = round.end(&cluster.servers[2].1, &cluster.view).unwrap();
+    ask(&cluster, &mut round, None);
     cluster.view.buckets.retain(|bucket| bucket.number != LWW);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);
     let ended = ended.expect_err("the round should end without sending records");
@@ -296,6 +306,8 @@ fn preference_list_change_aborts_and_restarts_the_drain() {
     let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut handover = Drain::default();
     let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    ask(&cluster, &mut round, None);
+    let mut round = round.end(&cluster.servers[2].1, &cluster.view).unwrap();
     ask(&cluster, &mut round, None);
     set_lists(&mut cluster, &[&[0, 3, 1]]);
     let ended = round.end(&cluster.servers[2].1, &cluster.view);

@@ -9,10 +9,15 @@ use annulet_protocol::siblings::Siblings;
 
 const SIBLINGS: u32 = 4;
 
-/// The largest number of operations that the round sends to one replica.
-fn most(round: &Round) -> usize {
-    let counts = round.questions().map(|(_, operations)| operations.len());
-    counts.max().unwrap_or(0)
+/// The number of records that the round compares, if no replica confirms any.
+fn most(cluster: &Cluster, round: &Round) -> usize {
+    let mut unconfirmed = round.clone();
+    for (replica, _) in round.questions() {
+        unconfirmed.take(replica, &[]);
+    }
+    let by_key = unconfirmed.end(&cluster.servers[2].1, &cluster.view);
+    let questions = by_key.as_ref().unwrap_or(round).questions();
+    questions.map(|(_, asked)| asked.len()).max().unwrap_or(0)
 }
 
 #[test]
@@ -45,7 +50,7 @@ fn drain_round_holds_fewer_siblings_records_than_lww_records() {
                 break;
             }
             let round = begin(&cluster, &mut handover, &noted, NOW_MS);
-            found = found.max(most(&round));
+            found = found.max(most(&cluster, &round));
             let ended = carry_out(&cluster, round, None);
             conclude(&cluster, &mut handover, ended, NOW_MS);
         }
@@ -77,7 +82,7 @@ fn large_blocked_token_range_does_not_starve_another() {
         now_ms += 10_000;
         let noted = RangeOwnership::load(store).unwrap();
         let round = begin(&cluster, &mut handover, &noted, now_ms);
-        let most = most(&round);
+        let most = most(&cluster, &round);
         let ended = carry_out(&cluster, round, silent);
         conclude(&cluster, &mut handover, ended, now_ms);
         most
