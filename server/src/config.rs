@@ -177,7 +177,7 @@ pub struct Limits {
     #[serde(deserialize_with = "size::bytes")]
     pub hint_bytes: u64,
     /// The minimum streaming rate to and from this node, in bytes a second, at least 1,000,000.
-    /// Streaming runs faster as long as client latency barely rises.
+    /// A move runs faster if the machine has time to spare.
     #[serde(deserialize_with = "size::bytes")]
     pub copy_bytes_per_second_min: u64,
     /// The minimum rate for partitions that have lost a replica, in bytes a second. It has no

@@ -244,3 +244,32 @@ def test_rolling_upgrade_under_load(current, released, tmp_path, regions):
     verdict = json.loads(current.run("--json", "check", "--of", *load.histories).stdout)
     assert verdict["linearizable"]
     assert verdict["versions_rise"]
+
+
+def test_nodes_are_upgraded_during_a_decommission(current, released, tmp_path):
+    """The leaving node drains to nodes of both versions."""
+    lay_out(released, tmp_path / "cluster", nodes=4, partitions=16)
+    with Cluster(released, tmp_path / "cluster") as cluster, ExitStack() as stack:
+        cluster.start(1, 2, 3, 4)
+        for mode in MODES:
+            cluster.cli("bucket", "create", mode, "--mode", mode)
+        load = Load({"old": released, "new": current}, cluster, tmp_path, stack)
+        load.advance()
+
+        def members():
+            return len(cluster.cli("cluster", "status", code=None)["members"])
+
+        # The moves that need this node wait for it.
+        cluster.stop(3)
+        cluster.cli("node", "leave", cluster.addresses[4], "--yes")
+        load.advance()
+        assert members() == 4
+        cluster.stop(4)
+        cluster.start(3, 4, build=current)
+        load.advance()
+        wait_for("the end of the drain", lambda: members() == 3)
+        cluster.kill(4)
+        load.advance()
+        assert lost_writes(cluster, load.finish()) == []
+    verdict = json.loads(current.run("--json", "check", "--of", *load.histories).stdout)
+    assert verdict["linearizable"]

@@ -92,7 +92,7 @@ class Scene:
         while time.monotonic() < deadline:
             time.sleep(0.5)
             status = json.loads(self.tool("cluster status", code=None) or "{}")
-            shares = [member["share"] for member in status.get("members", [])]
+            shares = [member["share"] for member in status.get("members", []) if member["share"]]
             is_even = len(shares) == len(self.nodes.all()) and min(shares) > 0.9 * max(shares)
             if is_even and not status["moves"]:
                 return
@@ -132,6 +132,23 @@ def move(scene: Scene) -> Iterator[Action]:
 def leave(scene: Scene) -> Iterator[Action]:
     scene.resize(4)
     yield lambda: scene.resize(3)
+
+
+@contextmanager
+def rebuild(scene: Scene) -> Iterator[Action]:
+    scene.resize(4)
+    node = max(scene.nodes.all())
+    address = scene.nodes.addresses.pop(node)
+    scene.nodes.kill(node)
+
+    def run() -> float:
+        before = scene.nodes.total("copied_bytes_total")
+        scene.tool(f"node leave {address} --yes")
+        # The dead node stays a member for some seconds after its replicas are rebuilt.
+        scene.await_balance()
+        return scene.nodes.total("copied_bytes_total") - before
+
+    yield run
 
 
 @contextmanager
@@ -199,6 +216,7 @@ EVENTS: dict[str, Callable[[Scene], AbstractContextManager[Action]]] = {
     "join": join,
     "move": move,
     "leave": leave,
+    "rebuild": rebuild,
     "import": import_rows,
     "same-bucket": same_bucket,
     "cache": cache,
