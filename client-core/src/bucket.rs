@@ -520,7 +520,8 @@ impl Bucket {
         let load = (1, value.as_ref().map_or(0, Bytes::len));
         let paced = self
             .pace_writes(&mut [&mut start], options.timeout, load)
-            .await?;
+            .await;
+        let paced = paced.inspect_err(|_| self.withdraw(&start))?;
         let written = match stamped {
             Some(stamped) => {
                 let shared = self.client.shared();
@@ -528,7 +529,7 @@ impl Bucket {
                 let bucket = &self.name;
                 let level = start.level;
                 let span = tracing::debug_span!("annulet.write", %bucket, %level);
-                let operation = write_operation(start.clone(), value, stamped)?;
+                let operation = self.write_operation(start.clone(), value, stamped)?;
                 let done = run(span, shared, operation, deadline_ms).await;
                 done.map(|done| self.written(&start, done))
             }
@@ -567,11 +568,39 @@ impl Bucket {
 
     /// The timestamp of a last-write-wins write, and when its value expires.
     fn stamp(&self, start: &OpContext, options: &WriteOptions) -> Result<Stamped> {
-        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
+        let refused = |error: Error| {
+            self.withdraw(start);
+            error.with_outcome(Outcome::NotApplied)
+        };
         let (stamp, now_ms) = self.next_stamp(start);
         let of_bucket = start.bucket().ttl_ms;
         let expires_at_ms = expires_at_ms_of(options.ttl, of_bucket, now_ms).map_err(refused)?;
         Ok((stamp, expires_at_ms))
+    }
+
+    /// Forgets a write that was stamped, and has failed before it was sent.
+    fn withdraw(&self, start: &OpContext) {
+        let mut core = self.client.shared().core();
+        core.clock.withdraw(start.hash, start.op.sequence);
+    }
+
+    /// A write of a last-write-wins record.
+    fn write_operation(
+        &self,
+        start: OpContext,
+        value: Option<Bytes>,
+        stamped: Stamped,
+    ) -> Result<WriteOperation> {
+        let (stamp, expires_at_ms) = stamped;
+        let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
+        let (hash, op) = (start.hash, start.op);
+        WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms).inspect_err(|_| {
+            self.client
+                .shared()
+                .core()
+                .clock
+                .withdraw(hash, op.sequence)
+        })
     }
 
     /// Records a write in the session and the near caches, and converts its result.
@@ -584,18 +613,6 @@ impl Bucket {
 
 /// See [`Bucket::stamp`].
 type Stamped = (Stamp, Option<u64>);
-
-/// A write of a last-write-wins record.
-fn write_operation(
-    start: OpContext,
-    value: Option<Bytes>,
-    stamped: Stamped,
-) -> Result<WriteOperation> {
-    let (stamp, expires_at_ms) = stamped;
-    let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
-    let op = start.op;
-    WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms)
-}
 
 /// The result of a read, without siblings.
 pub(crate) struct Read {

@@ -4,7 +4,7 @@ pub(crate) mod turns;
 
 use super::route::Kind;
 use super::{Bucket, Live, LockOptions, Read};
-use super::{entry, expires_at_ms_of, plain_entry, write_operation};
+use super::{entry, expires_at_ms_of, plain_entry};
 use crate::driver::run::run;
 use crate::net::host::Host;
 use crate::options::{Entry, ReadOptions, Ttl, WriteOptions};
@@ -380,7 +380,7 @@ impl Fill {
                 .pace_writes(&mut [&mut start], timeout, (1, value.len()))
                 .await?;
             let stamped = (stamp, expires_at_ms);
-            let write = write_operation(start.clone(), Some(value.clone()), stamped)?;
+            let write = bucket.write_operation(start.clone(), Some(value.clone()), stamped)?;
             let span = tracing::debug_span!("annulet.write", bucket = %bucket.name);
             let shared = bucket.client.shared();
             let done = run(span, shared, write.without_restamps(), start.deadline_ms).await;

@@ -65,7 +65,13 @@ impl ClientClock {
         self.next_renewal_stamp(key, sequence, now)
     }
 
-    /// The same for a touch. It replaces no value, so an earlier put or delete stays the latest.
+    /// Forgets a stamped write that will never be sent. An earlier write of its key is the latest
+    /// again, and must not yield to it.
+    pub fn withdraw(&mut self, key: KeyHash, sequence: u64) {
+        self.recent.retain(|write| *write != (key, sequence));
+    }
+
+    /// A timestamp for a touch. It replaces no value, so an earlier put or delete stays the latest.
     pub fn next_renewal_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
         let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));

@@ -2,7 +2,7 @@
 
 use super::Kind;
 use crate::bucket::pacing::Paced;
-use crate::bucket::{Bucket, RawEntry, Stamped, write_operation, written};
+use crate::bucket::{Bucket, RawEntry, Stamped, written};
 use crate::driver::run::run_parts;
 use crate::net::host::Host;
 use crate::options::{ReadOptions, WriteOptions, Written};
@@ -236,10 +236,17 @@ impl Kind for WriteOptions {
         let (paced, gone) = wait_cancellable(paced, cancelled.as_mut(), &mut callback).await;
         let paced = match paced {
             Ok(paced) => paced,
-            Err(error) => return fail(count, &error, callback),
+            Err(error) => {
+                for (start, _) in begun.iter().flatten() {
+                    bucket.withdraw(start);
+                }
+                return fail(count, &error, callback);
+            }
         };
         for index in gone {
-            begun[index] = Err(Error::given_up());
+            if let Ok((start, _)) = std::mem::replace(&mut begun[index], Err(Error::given_up())) {
+                bucket.withdraw(&start);
+            }
         }
         let deadlines = begun.iter().flatten().map(|(start, _)| start.deadline_ms);
         let deadline_ms = deadlines.max().unwrap_or(0);
@@ -249,7 +256,7 @@ impl Kind for WriteOptions {
         let callback = bucket.writing_batch(starts, Box::new(callback));
         let writes = begun.into_iter().zip(values).map(|(begun, value)| {
             let (start, stamped) = begun?;
-            write_operation(start, value, stamped).map(Box::new)
+            bucket.write_operation(start, value, stamped).map(Box::new)
         });
         let shared = bucket.client.shared();
         let batch = BatchWrite::new(writes, callback);

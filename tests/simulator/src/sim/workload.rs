@@ -309,7 +309,9 @@ impl World {
                 op: start.op,
             };
             let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now) + ttl);
-            WriteOperation::new(start.clone(), origin, value, expires).map(Machine::Write)
+            let write = WriteOperation::new(start.clone(), origin, value, expires);
+            let write = write.inspect_err(|_| core.clock.withdraw(start.hash, start.op.sequence));
+            write.map(Machine::Write)
         };
         let level = start.level;
         let machine = match app_call.action {

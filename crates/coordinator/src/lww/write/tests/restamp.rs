@@ -172,6 +172,16 @@ fn a_later_touch_of_its_own_client_does_not_make_a_put_lose_to_an_earlier_write(
 }
 
 #[test]
+fn a_later_write_that_was_never_sent_does_not_make_a_put_lose_to_an_earlier_write() {
+    let mut rig = put(Level::Quorum);
+    let later = begin(&mut rig.core, Side::Write, Level::Quorum);
+    rig.core.next_stamp_after(&later, None, NOW);
+    rig.core.clock.withdraw(later.hash, later.op.sequence);
+    let earlier = meet(&mut rig, 5);
+    assert!(records(&rig).last().unwrap().head.version > earlier);
+}
+
+#[test]
 fn a_write_is_stamped_above_a_future_mark_a_limited_number_of_times() {
     let mut rig = put(Level::Available);
     for days in 1..=5 {
