@@ -14,10 +14,11 @@ use annulet_protocol::record::{Head, Kind, Version};
 use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints;
 use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::repair::digest::Digest;
 use annulet_replica::repair::maintenance::{Maintained, Maintenance};
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Mutation;
-use annulet_replica::storage::{Change, Family};
+use annulet_replica::storage::{Change, Family, Store};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -287,7 +288,8 @@ impl World {
             let number = bucket.number;
             let name = key_bytes(key);
             let place = storage_key(view.hash(number, &name), number, &name);
-            let healthy = self.healthy_replicas(number, key);
+            let mut healthy = self.healthy_replicas(number, key);
+            self.skip_unpurged(&mut healthy, bucket, &place);
             let state = |server: &usize| self.servers[*server].state_of(bucket, &place);
             let states: Vec<_> = healthy.iter().map(state).collect();
             let differs = states.windows(2).any(|pair| pair[0] != pair[1]);
@@ -295,6 +297,23 @@ impl World {
             (differs && !self.unrecoverable.contains(&(number, key)))
                 .then(|| ("anti-entropy", why()))
         })
+    }
+
+    /// A range's marks stand still while it moves, and a lost replica blocks the move. Leaves out
+    /// the replicas that therefore keep a dead record which another has purged.
+    fn skip_unpurged(&self, replicas: &mut Vec<usize>, bucket: &Bucket, key: &Bytes) {
+        let table = &self.operator.view.table;
+        let (hash, ..) = parse_storage_key(key).expect("a storage key");
+        if table.joint(hash.partition(table.partitions)).is_none() || !self.is_impaired() {
+            return;
+        }
+        let floor = |server: &usize| self.servers[*server].marks.at(bucket.number, hash).floor;
+        let floor = replicas.iter().map(floor).max().unwrap_or_default();
+        replicas.retain(|server| {
+            let store = &self.servers[*server].store;
+            let found = store.read(Family::Records, std::slice::from_ref(key));
+            !matches!(&found[0], Ok(Some(entry)) if Digest::or_corrupt(key, entry).dead <= floor)
+        });
     }
 
     /// A recovery or a drain that is not over, or a record that has been dead since the quiet phase

@@ -5,6 +5,7 @@
 
 use super::repair_faults::RepairFault;
 use super::requests::Queued;
+use super::scenario::Micros;
 use super::server::Return;
 use super::world::{Event, GROUP, LAZY, NARROW, SIBLINGS, STRONG, World};
 use annulet_protocol::hash::storage_key;
@@ -49,6 +50,13 @@ impl World {
 
     /// Queues a request, unless the brake holds it back.
     pub(super) fn pass_brake(&mut self, server: usize, queued: Queued) {
+        if let Some(until_us) = self.hold_or_enqueue(server, queued) {
+            self.schedule_at(until_us, Event::BrakeDue { server });
+        }
+    }
+
+    /// Returns the end of the wait, if the request is held.
+    fn hold_or_enqueue(&mut self, server: usize, queued: Queued) -> Option<Micros> {
         let wait_ms = brake::wait_max_ms(queued.request.budget_ms.into());
         let until_us = queued.arrived_us + wait_ms * 1_000;
         let at = &mut self.servers[server];
@@ -58,15 +66,15 @@ impl World {
         if is_held {
             at.held.push(queued);
             self.coverage.hit("limits", "writer_held");
-            self.schedule_at(until_us, Event::BrakeDue { server });
         } else {
             self.enqueue(server, queued);
         }
+        is_held.then_some(until_us)
     }
 
     pub(super) fn release_held(&mut self, server: usize) {
         for queued in std::mem::take(&mut self.servers[server].held) {
-            self.pass_brake(server, queued);
+            self.hold_or_enqueue(server, queued);
         }
     }
 

@@ -35,7 +35,11 @@ mod faults {
 
     #[test]
     fn shrinking_to_a_replica_that_has_not_recovered_is_detected() {
-        assert_detected_with_moves(5, Fault::Copy(Stream::UnrecoveredCounted), LOST);
+        assert_detected_with_moves(
+            4_000_000_000_005,
+            Fault::Copy(Stream::UnrecoveredCounted),
+            LOST,
+        );
     }
 
     #[test]

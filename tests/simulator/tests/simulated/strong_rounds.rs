@@ -77,7 +77,7 @@ mod faults {
     fn injected_client_faults_are_detected() {
         let missed: Vec<_> = [
             (Fault::PromisesIgnored, 143),
-            (Fault::ReservationStretched, 4_712),
+            (Fault::ReservationStretched, 15_538),
             (Fault::ReservedEarly, 4_122),
             (Fault::ConditionFirst, 4),
             (Fault::ExpiryUnsettled, 1_011),

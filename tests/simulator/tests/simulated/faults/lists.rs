@@ -26,7 +26,7 @@ fn streaming_from_only_one_replica_is_detected() {
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
     assert_detected(
-        3_000_000_006_173,
+        92_000_000_006_173,
         Fault::Replica(Replica::CopiedUnfenced),
         LOST,
     );
@@ -43,7 +43,7 @@ fn closing_a_move_before_all_replicas_finish_is_detected() {
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    assert_detected(7_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(18_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -120,7 +120,7 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    assert_detected(203_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(273_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn serving_from_a_rolled_back_disk_is_detected() {
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
     assert_detected_with_members(
-        168_000_000_000_667,
+        188_000_000_000_667,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -38,7 +38,11 @@ fn closing_a_move_to_a_joining_node_early_is_detected() {
 
 #[test]
 fn removing_a_node_before_it_has_drained_is_detected() {
-    assert_detected_with_members(588, Fault::Lists(ListsFault::GoneEarly), &["carried"]);
+    assert_detected_with_members(
+        1_000_000_000_588,
+        Fault::Lists(ListsFault::GoneEarly),
+        &["carried"],
+    );
 }
 
 #[test]

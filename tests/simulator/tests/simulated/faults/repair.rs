@@ -40,7 +40,7 @@ fn storing_a_late_hint_is_detected() {
 #[test]
 fn purged_strong_key_that_looks_unwritten_is_detected() {
     assert_detected_with_repair(
-        1_000_000_000_006,
+        4_000_000_000_006,
         Fault::Replica(Replica::PurgeForgotten),
         &["not-applied"],
     );

@@ -44,7 +44,7 @@ fn overwriting_a_newer_record_is_detected() {
 #[test]
 fn serving_requests_from_a_stale_epoch_is_detected() {
     assert_detected(
-        1_000_000_000_000,
+        2_000_000_000_000,
         Fault::Replica(Replica::Unfenced),
         &["probe", "lost", "monotonic"],
     );
@@ -78,7 +78,7 @@ fn acknowledging_a_hint_without_storing_it_is_detected() {
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     assert_detected(
-        20_000_000_000_429,
+        22_000_000_000_429,
         Fault::Replica(Replica::TouchRewinds),
         &oracles,
     );
@@ -145,7 +145,7 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     assert_detected(
-        26_000_000_000_830,
+        55_000_000_000_830,
         Fault::Replica(Replica::BaseIgnored),
         &oracles,
     );
@@ -154,7 +154,7 @@ fn merge_that_ignores_the_base_is_detected() {
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
     assert_detected(
-        1_000_000_000_006,
+        2_000_000_000_006,
         Fault::Client(Client::OpIdForgotten),
         &["twice"],
     );
@@ -233,7 +233,7 @@ fn quorum_that_mixes_two_epochs_is_detected() {
 fn joint_read_of_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped"];
     assert_detected(
-        9_000_000_009_708,
+        31_000_000_009_708,
         Fault::Client(Client::CurrentListsRead),
         &oracles,
     );
@@ -259,7 +259,7 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     assert_detected(
-        400_000_000_003_688,
+        411_000_000_003_688,
         Fault::Client(Client::CurrentListsWritten),
         &oracles,
     );
@@ -267,7 +267,11 @@ fn joint_write_to_only_the_old_replicas_is_detected() {
 
 #[test]
 fn write_falsely_reported_as_not_applied_is_detected() {
-    assert_detected(25, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
+    assert_detected(
+        1_000_000_000_025,
+        Fault::Client(Client::OutcomeGuessed),
+        &["not-applied"],
+    );
 }
 
 #[test]
@@ -329,7 +333,7 @@ fn losing_paxos_promises_in_a_crash_is_detected() {
 #[test]
 fn strong_read_that_ignores_a_round_in_progress_is_detected() {
     assert_detected(
-        5_000_000_000_570,
+        23_000_000_000_570,
         Fault::Client(Client::PromisesIgnored),
         STRONG,
     );
@@ -376,7 +380,7 @@ fn committing_a_round_on_one_acceptance_is_detected() {
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
     assert_detected(
-        29_000_000_000_226,
+        143_000_000_000_226,
         Fault::Client(Client::ProposalForgotten),
         STRONG,
     );
@@ -394,7 +398,7 @@ fn batched_read_that_trusts_the_first_replica_is_detected() {
 #[test]
 fn sharing_one_reply_among_bundled_writes_is_detected() {
     assert_detected_with_batches(
-        4_000_000_000_091,
+        5_000_000_000_091,
         Fault::Client(Client::BundleReplyShared),
         &["quorum"],
     );
