@@ -264,7 +264,11 @@ impl World {
         }
         // A lost or corrupt replica blocks purging and recoveries.
         let is_impaired = self.is_impaired();
-        let divergence = self.divergence();
+        let mut divergence = self.divergence(false);
+        if divergence.is_some() && is_impaired && self.divergence(true).is_none() {
+            self.coverage.hit("exemption", "purge_waits_for_a_move");
+            divergence = None;
+        }
         self.settling.has_converged |= divergence.is_none();
         let leftover = || (!is_impaired).then(|| self.leftover()).flatten();
         let Some((oracle, why)) = divergence.or_else(leftover) else {
@@ -280,7 +284,7 @@ impl World {
     }
 
     /// A key whose intact replicas differ.
-    fn divergence(&self) -> Option<(&'static str, String)> {
+    fn divergence(&self, skips_unpurged: bool) -> Option<(&'static str, String)> {
         let view = &self.operator.view;
         let keys = |bucket| (0..self.scenario.keys).map(move |key| (bucket, key));
         let mut keys = view.buckets.iter().flat_map(keys);
@@ -289,7 +293,9 @@ impl World {
             let name = key_bytes(key);
             let place = storage_key(view.hash(number, &name), number, &name);
             let mut healthy = self.healthy_replicas(number, key);
-            self.skip_unpurged(&mut healthy, bucket, &place);
+            if skips_unpurged {
+                self.skip_unpurged(&mut healthy, bucket, &place);
+            }
             let state = |server: &usize| self.servers[*server].state_of(bucket, &place);
             let states: Vec<_> = healthy.iter().map(state).collect();
             let differs = states.windows(2).any(|pair| pair[0] != pair[1]);
@@ -304,7 +310,7 @@ impl World {
     fn skip_unpurged(&self, replicas: &mut Vec<usize>, bucket: &Bucket, key: &Bytes) {
         let table = &self.operator.view.table;
         let (hash, ..) = parse_storage_key(key).expect("a storage key");
-        if table.joint(hash.partition(table.partitions)).is_none() || !self.is_impaired() {
+        if table.joint(hash.partition(table.partitions)).is_none() {
             return;
         }
         let floor = |server: &usize| self.servers[*server].marks.at(bucket.number, hash).floor;
