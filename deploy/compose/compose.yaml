@@ -52,7 +52,7 @@ services:
     profiles: [scale-out]
     ports: ["127.0.0.1:7404:7400"]
     volumes: [{<<: *bundle, source: ./cluster/servers/kv-4}, "kv-4:/var/lib/annulet"]
-  # HTTP and the Redis protocol. It has a profile too: see docs/operations/gateway-containers.md.
+  # HTTP and the Redis protocol. It has a profile too: see docs/operations/gateway.md#docker-compose.
   gateway:
     <<: *container
     profiles: [gateway]

@@ -118,7 +118,7 @@ tests:
           - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
             exp_annotations:
               summary: kv-1 saw all clocks jump ahead, or the cluster was stopped.
-              runbook: docs/operations/time.md#safe-time
+              runbook: docs/operations/repair.md#safe-time
 
   - interval: 1m
     input_series:
@@ -158,7 +158,7 @@ tests:
           - exp_labels: { severity: warning, job: annulet }
             exp_annotations:
               summary: The disks of annulet could not take the data of its largest node.
-              runbook: docs/operations/full-disks.md#keep-space-for-a-rebuild
+              runbook: docs/operations/troubleshooting.md#keep-space-for-a-rebuild
 
   - interval: 1m
     input_series:
@@ -420,7 +420,7 @@ tests:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1, worker: drain }
             exp_annotations:
               summary: The drain worker of kv-1 keeps failing.
-              runbook: docs/operations/workers.md#a-worker-fails
+              runbook: docs/operations/status.md#a-worker-fails
 
   - interval: 1m
     input_series:
@@ -436,7 +436,7 @@ tests:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
             exp_annotations:
               summary: kv-1 holds quarantined hints, which may be writes that no replica has.
-              runbook: docs/operations/hints.md#resolve-quarantined-hints
+              runbook: docs/operations/repair.md#quarantined-hints
 
   - interval: 1m
     input_series:

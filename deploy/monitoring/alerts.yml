@@ -52,7 +52,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} saw all clocks jump ahead, or the cluster was stopped.'
-          runbook: docs/operations/time.md#safe-time
+          runbook: docs/operations/repair.md#safe-time
 
       - alert: AnnuletOverloaded
         expr: |
@@ -101,7 +101,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The disks of {{ $labels.job }} could not take the data of its largest node.'
-          runbook: docs/operations/full-disks.md#keep-space-for-a-rebuild
+          runbook: docs/operations/troubleshooting.md#keep-space-for-a-rebuild
 
       - alert: AnnuletSlowDisk
         expr: avg_over_time(annulet_disk_slow[5m]) > 0.25
@@ -253,7 +253,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'The {{ $labels.worker }} worker of {{ $labels.instance }} keeps failing.'
-          runbook: docs/operations/workers.md#a-worker-fails
+          runbook: docs/operations/status.md#a-worker-fails
 
       - alert: AnnuletHintsQuarantined
         expr: annulet_hints_aside > 0
@@ -261,7 +261,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} holds quarantined hints, which may be writes that no replica has.'
-          runbook: docs/operations/hints.md#resolve-quarantined-hints
+          runbook: docs/operations/repair.md#quarantined-hints
 
       - alert: AnnuletHintsUndelivered
         expr: annulet_hints_waiting > 0

@@ -128,7 +128,7 @@ def follow_manual(build: Build, cwd: Path, page: str, section: str, prelude: str
 
 
 def follow_gateway_manual(engine: Engine, section: str, prelude: str = "") -> None:
-    follow_manual(engine.build, engine.root, "gateway-containers.md", section, prelude)
+    follow_manual(engine.build, engine.root, "gateway.md", section, prelude)
 
 
 def check_redis(engine: Engine, address: str, ca: Path, tokens: Path) -> None:

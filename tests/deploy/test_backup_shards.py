@@ -160,11 +160,29 @@ def test_pruning_in_s3_keeps_bases_and_foreign_objects(current, s3, tmp_path):
             assert backup("verify", location)["keys"] == 50
 
 
-@pytest.mark.parametrize("topic", ["shards", "differential", "encryption", "prune"])
+# The pages and sections whose commands run together, in this order.
+EXAMPLES = {
+    "shards": [("backup.md", "Shards"), ("restore.md", "Restore in shards")],
+    "differential": [("backup.md", "Differential backups")],
+    "encryption": [
+        ("backup.md", "Encryption"),
+        ("backup-format.md", "Open a chunk without Annulet"),
+    ],
+    "prune": [("backup.md", "List and prune")],
+}
+
+
+def documented_blocks(page, section):
+    text = (ROOT / "docs/operations" / page).read_text()
+    text = text.split(f"\n## {section}\n")[1].split("\n## ")[0]
+    blocks = re.findall(r"(?s)```sh\n(.*?)```", text)
+    assert blocks, f"{page} has no commands under {section}"
+    return blocks
+
+
+@pytest.mark.parametrize("topic", EXAMPLES)
 def test_the_examples_of_the_manual_work(current, tool, tmp_path, topic):
-    page = (ROOT / f"docs/operations/backup-{topic}.md").read_text()
-    blocks = re.findall(r"(?s)```sh\n(.*?)```", page)
-    assert blocks
+    blocks = [block for place in EXAMPLES[topic] for block in documented_blocks(*place)]
     (tmp_path / "backups").mkdir()
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/annulet").symlink_to(current.binary)

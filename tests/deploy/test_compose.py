@@ -109,7 +109,7 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
         assert member_ids(cli(*wait_arguments(4))) > ids
         assert cli("get", "k", "--level", "all") == "v"
 
-        for page in ["containers.md", "gateway-containers.md"]:
+        for page in ["containers.md", "gateway.md"]:
             text = (ROOT / "docs/operations" / page).read_text()
             execute(["sh", "-c", re.findall("echo 'COMPOSE_PROFILES.*", text)[0]], cwd=tmp_path)
         assert services().keys() == {*every, "gateway"}

@@ -63,7 +63,7 @@ stopWaitSeconds: 120
 # The time for the stop itself, after that wait. Keep it at least 5 seconds above limits.stop_ms.
 terminationGracePeriodSeconds: 30
 
-# The gateway, as the Service NAME-gateway. See docs/operations/gateway-containers.md.
+# The gateway, as the Service NAME-gateway. See docs/operations/gateway.md#kubernetes.
 gateway:
   enabled: false
   replicas: 2

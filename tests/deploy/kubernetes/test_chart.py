@@ -161,7 +161,7 @@ def test_no_write_is_lost_from_the_install_to_a_restore(current, tool, tmp_path)
         operator = Operator(current, tmp_path)
         registry = "--set image.repository=registry.example.net/annulet"
         operator.follow("kubernetes.md", "Install", [(registry, f"--values {values}")])
-        operator.follow("gateway-containers.md", "Kubernetes")
+        operator.follow("gateway.md", "Kubernetes")
 
         def answers(command, reply):
             with suppress(OSError):
