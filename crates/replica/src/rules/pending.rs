@@ -93,6 +93,10 @@ impl Replica {
         let (Some((hash, bucket)), Some(entry)) = (at, page::stored(store, view, key)?) else {
             return Ok(0);
         };
+        // A range that awaits clearing holds only leftovers, which were drained or are stale.
+        if context.unready.iter().any(|one| one.covers(bucket, hash)) {
+            return Ok(entry.bytes());
+        }
         let floor = context.marks.at(bucket.number, hash).floor;
         let has_changed = || {
             let stored = siblings_layout::decode(entry.entry.clone());
