@@ -266,7 +266,8 @@ impl World {
         let is_impaired = self.is_impaired();
         let mut divergence = self.divergence(false);
         if divergence.is_some() && is_impaired && self.divergence(true).is_none() {
-            self.coverage.hit("exemption", "purge_waits_for_a_move");
+            self.coverage
+                .hit("exemption", "purge_waits_for_a_lost_replica");
             divergence = None;
         }
         self.settling.has_converged |= divergence.is_none();
@@ -305,20 +306,20 @@ impl World {
         })
     }
 
-    /// A range's marks stand still while it moves, and a lost replica blocks the move. Leaves out
-    /// the replicas that therefore keep a dead record which another has purged.
+    /// A range's marks stand still during a move or a recovery, which a lost replica blocks. Leaves
+    /// out the replicas that therefore keep a dead record which another has purged.
     fn skip_unpurged(&self, replicas: &mut Vec<usize>, bucket: &Bucket, key: &Bytes) {
         let table = &self.operator.view.table;
         let (hash, ..) = parse_storage_key(key).expect("a storage key");
-        if table.joint(hash.partition(table.partitions)).is_none() {
-            return;
-        }
+        let is_moving = table.joint(hash.partition(table.partitions)).is_some();
         let floor = |server: &usize| self.servers[*server].marks.at(bucket.number, hash).floor;
         let floor = replicas.iter().map(floor).max().unwrap_or_default();
         replicas.retain(|server| {
-            let store = &self.servers[*server].store;
-            let found = store.read(Family::Records, std::slice::from_ref(key));
-            !matches!(&found[0], Ok(Some(entry)) if Digest::or_corrupt(key, entry).dead <= floor)
+            let at = &self.servers[*server];
+            let found = at.store.read(Family::Records, std::slice::from_ref(key));
+            let is_dead = |entry| Digest::or_corrupt(key, entry).dead <= floor;
+            let stands_still = is_moving || at.marks.loss().is_some();
+            !(stands_still && matches!(&found[0], Ok(Some(entry)) if is_dead(entry)))
         });
     }
 

@@ -17,7 +17,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn evicting_seeds_keep_every_promise() {
-    SEEDS.run_with_pins(&[92]);
+    SEEDS.run_with_pins(&[92, 126]);
 }
 
 /// No other feature, so that pinned seeds keep their runs.

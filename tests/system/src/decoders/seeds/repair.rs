@@ -46,7 +46,6 @@ fn questions() -> [(&'static str, RepairQuestion); 7] {
         digest: 4,
     };
     [
-        ("repair_confirm", RepairQuestion::Confirm(confirm)),
         ("repair_ranges", RepairQuestion::Ranges(ranges.clone())),
         ("repair_pending", RepairQuestion::Pending(ranges)),
         (
@@ -65,6 +64,7 @@ fn questions() -> [(&'static str, RepairQuestion); 7] {
         ),
         ("repair_list", RepairQuestion::List(list)),
         ("repair_fetch", RepairQuestion::Fetch(fetch)),
+        ("repair_confirm", RepairQuestion::Confirm(confirm)),
     ]
 }
 
