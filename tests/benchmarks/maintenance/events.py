@@ -137,6 +137,8 @@ def leave(scene: Scene) -> Iterator[Action]:
 @contextmanager
 def rebuild(scene: Scene) -> Iterator[Action]:
     scene.resize(4)
+    # With two replicas, the loss of one would block the rebuild. The case `move` may have run.
+    scene.tool("bucket move thin --replicas 3 --clients-upgraded", code=None)
     node = max(scene.nodes.all())
     address = scene.nodes.addresses.pop(node)
     scene.nodes.kill(node)
