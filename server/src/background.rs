@@ -4,25 +4,21 @@
 //! # Layout
 //! - this file: starting the workers, access to the store, and the node's status
 //! - `driver`: runs a worker; `actions`: carries out its actions; `notices`: logs and counts them
-//! - `request`: requests to peers, and the limit on transfers between regions
-//! - `meters`: size limits on the request path
+//! - `transfer`: bulk requests to peers, and their limit between regions
 //! - [`quarantine`], [`repair`]: their reports, and an operator's requests
-//! - [`delegate`]: read repair and Paxos rounds for read-only clients
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `safe_to_stop`: whether this node can be stopped; `prepare_stop`: orders simultaneous stops
 
 mod actions;
-pub(crate) mod delegate;
 mod driver;
 mod health;
-pub(crate) mod meters;
 mod notices;
 pub(crate) mod prepare_stop;
 pub(crate) mod quarantine;
 pub(crate) mod repair;
-mod request;
 pub(crate) mod safe_to_stop;
 pub(crate) mod space;
+mod transfer;
 
 use crate::config::Limits;
 use crate::log;
@@ -46,7 +42,7 @@ use annulet_replica::size_limit::expiry::ROUTINE_PASS_MS;
 use annulet_replica::storage::{Store, StoreError};
 use annulet_replica::workers::{self, Kind, Settings};
 use bytes::Bytes;
-use driver::task;
+use driver::Tasks;
 use futures_util::FutureExt;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
@@ -72,7 +68,7 @@ pub(crate) struct Background {
     settings: Settings,
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
-    wan_limit: request::WanLimit,
+    wan_limit: transfer::WanLimit,
     /// Limits the pages being written, so that they do not fill the write stage.
     written: Semaphore,
     /// Held while quarantined hints are read.
@@ -82,8 +78,6 @@ pub(crate) struct Background {
     /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) stop_intent: prepare_stop::Intent,
-    pub(crate) delegate: delegate::Delegate,
-    pub(crate) meters: meters::Meters,
 }
 
 impl Background {
@@ -91,12 +85,10 @@ impl Background {
         Self {
             settings: settings(limits),
             wakes: Default::default(),
-            wan_limit: request::WanLimit::new(limits.wan_bytes_per_second),
+            wan_limit: transfer::WanLimit::new(limits.wan_bytes_per_second),
             written: Semaphore::new(PAGES_WRITTEN_MAX),
             listing: Arc::default(),
             compacting: Arc::default(),
-            delegate: delegate::Delegate::new(),
-            meters: meters::Meters::default(),
             stop: safe_to_stop::Last::default(),
             stop_intent: prepare_stop::Intent::default(),
         }
@@ -120,28 +112,12 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
     }
     // Separate tasks, so that a busy one does not starve the others.
     let mut tasks = JoinSet::new();
-    let all = [
-        ("health", health::run(Arc::clone(state)).boxed()),
-        task(state, space::Compaction::new(state)),
-        task(state, workers::erasure::BucketRemoval::default()),
-        task(state, workers::erasure::Erasure::default()),
-        task(state, workers::hints::HintDelivery::default()),
-        task(state, workers::forwarding::Forwarding::default()),
-        task(state, workers::inheritance::Heir::default()),
-        task(state, workers::streaming::Streaming::default()),
-        task(state, workers::drain::Drainer::default()),
-        task(state, workers::drain::DrainCheck),
-        task(state, workers::drain::Quarantine::default()),
-        task(state, workers::siblings::SiblingReplication::default()),
-        task(state, workers::corruption::Restorer::default()),
-        task(state, workers::anti_entropy::Repairer::default()),
-        task(state, workers::checkpoint::Checkpointer::default()),
-        task(state, workers::purge::Purger::default()),
-        task(state, workers::eviction::Limiter::default()),
-        task(state, workers::sweep::Sweeper::default()),
-        task(state, workers::expiry::Expiry::default()),
-        task(state, workers::expiry::EarlyExpiry::default()),
-    ];
+    let workers = Kind::ALL.iter().map(|&kind| {
+        let task = workers::start(kind, Tasks(state));
+        let compaction = || driver::task(state, space::Compaction::new(state));
+        (kind.name(), task.unwrap_or_else(compaction))
+    });
+    let all = workers.chain([("health", health::run(Arc::clone(state)).boxed())]);
     for (name, task) in all {
         tasks.spawn(AssertUnwindSafe(task).catch_unwind().map(move |_| name));
     }
@@ -204,7 +180,7 @@ pub(crate) fn sample_metrics(state: &State) {
     let metrics = &state.metrics;
     let report = repair::published(state);
     metrics.repair.update(&report);
-    state.background.meters.sample(&report.purge_delays);
+    state.meters.sample(&report.purge_delays);
     let hint_bytes = state.pipeline.forwarder().bytes();
     metrics
         .forwarding

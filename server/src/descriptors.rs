@@ -1,7 +1,6 @@
 //! Divides the process's file descriptors between connections and data files.
 
 use crate::config::Limits;
-use crate::peers::link::IDLE_MIN;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Reserved for the log, the listener, identity files, heartbeats and libraries.
@@ -18,6 +17,8 @@ const CACHE_BYTES_EACH: usize = 128 << 10;
 /// The most concurrent requests when all members are asked.
 pub(crate) const QUESTIONS_MAX: usize = 1_024;
 
+/// The idle connections to peers that a node may always keep.
+pub(crate) const IDLE_LINKS_MIN: usize = 128;
 /// The most idle connections to peers.
 const IDLE_LINKS_MAX: usize = 2_048;
 
@@ -81,7 +82,7 @@ pub(crate) fn idle_links() -> usize {
 }
 
 fn idle_links_of(open_files: usize) -> usize {
-    (open_files / 32).clamp(IDLE_MIN, IDLE_LINKS_MAX)
+    (open_files / 32).clamp(IDLE_LINKS_MIN, IDLE_LINKS_MAX)
 }
 
 /// The connection limit: as configured, or lower if descriptors are short. More connections would

@@ -42,11 +42,11 @@
 //! - [`audit`]: the log of administrative changes and refusals
 
 pub(crate) mod accept;
-pub(crate) mod audit;
+mod audit;
 mod body;
 mod frames;
 mod handshake;
-pub(crate) mod key_queue;
+mod key_queue;
 mod metadata;
 mod ops;
 mod quarantine;
@@ -60,7 +60,7 @@ pub(crate) mod starting;
 mod status;
 mod survey;
 mod tasks;
-pub(crate) mod top;
+mod top;
 mod unread;
 mod watch;
 
@@ -247,9 +247,26 @@ const INTRODUCTION_WAIT: Duration = Duration::from_secs(2);
 /// The status under which cancelled requests are counted, as in proxies.
 const CANCELLED: u16 = 499;
 
+/// The state that all connections share, and that only the endpoints use.
+#[derive(Debug, Default)]
+struct Shared {
+    turns: key_queue::Turns,
+    sampler: top::Sampler,
+    audit: Arc<audit::Limiter>,
+}
+
+/// What the requests of one connection have in common.
+struct Connection {
+    state: Arc<State>,
+    shared: Arc<Shared>,
+    origin: Origin,
+    /// The connection limit, if it keeps this client out.
+    reached_limit: Option<usize>,
+}
+
 /// The other end of a connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+struct Origin {
     caller: Arc<Caller>,
     address: SocketAddr,
 }
@@ -277,16 +294,11 @@ pub fn is_in_request() -> bool {
     IN_REQUEST.try_with(|()| ()).is_ok()
 }
 
-pub(crate) async fn handle(
-    state: Arc<State>,
-    origin: Origin,
-    request: Request<Arriving>,
-    reached_limit: Option<usize>,
-) -> Response {
+async fn handle(connection: &Connection, request: Request<Arriving>) -> Response {
     let endpoint = Endpoint::at(request.uri().path());
     let method = request.method().clone();
     let mut counted = Counted {
-        metrics: &state.metrics,
+        metrics: &connection.state.metrics,
         endpoint: endpoint.map_or("unknown", Endpoint::name),
         status: CANCELLED,
     };
@@ -298,7 +310,7 @@ pub(crate) async fn handle(
         )),
         // Monitoring must see a node that is at its limit.
         Some(endpoint)
-            if let Some(limit) = reached_limit
+            if let Some(limit) = connection.reached_limit
                 && !matches!(
                     endpoint,
                     Endpoint::Health | Endpoint::Ready | Endpoint::Metrics
@@ -316,7 +328,7 @@ pub(crate) async fn handle(
         }
         Some(endpoint) => {
             IN_REQUEST
-                .scope((), answer(&state, &origin, endpoint, request))
+                .scope((), answer(connection, endpoint, request))
                 .await
         }
     };
@@ -326,19 +338,18 @@ pub(crate) async fn handle(
 }
 
 async fn answer(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     endpoint: Endpoint,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
-    let caller = &*origin.caller;
+    let (state, caller) = (&connection.state, &*connection.origin.caller);
     if !endpoint.methods().any(|method| method == request.method()) {
         return Err(respond::wrong_method(endpoint.methods()));
     }
     if let Some(roles) = endpoint.roles(state.open_data)
         && let Err(refused) = admit(caller, roles)
     {
-        Box::pin(audit::refused(state, origin, endpoint, request, &refused)).await;
+        Box::pin(audit::refused(connection, endpoint, request, &refused)).await;
         return Err(refused);
     }
     // After a disk loss, the local log may lack votes and epochs that this member had.
@@ -355,16 +366,16 @@ async fn answer(
     }
     let audited = |name| {
         let command = Command::named(name).with_node(&state.view(), state.node);
-        Entry::begin(state, origin, command)
+        Entry::begin(connection, command)
     };
     match endpoint {
-        Endpoint::Clearing => audit::clearing(state, origin, request.uri()),
-        Endpoint::Ops => ops::answer(state, request, caller).await,
+        Endpoint::Clearing => audit::clearing(connection, request.uri()),
+        Endpoint::Ops => ops::answer(connection, request).await,
         Endpoint::Frames => frames::upgrade(state, &request),
         Endpoint::Changes => watch::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
-        Endpoint::Quarantine => quarantine::answer(state, origin, request).await,
+        Endpoint::Quarantine => quarantine::answer(connection, request).await,
         Endpoint::Status => status::status(state).await,
         Endpoint::Summary => survey::summary(state).await,
         Endpoint::Survey => survey::delegate(state, request).await,
@@ -372,14 +383,14 @@ async fn answer(
         Endpoint::Stop => status::safe_to_stop(state).await,
         Endpoint::PrepareStop => status::prepare_stop(state, request).await,
         Endpoint::Repair => repair::status(state).await,
-        Endpoint::StartRepair => repair::start(state, origin, request).await,
+        Endpoint::StartRepair => repair::start(connection, request).await,
         Endpoint::Metadata => metadata::deltas(state, request.uri(), &request.body().memory).await,
-        Endpoint::Buckets => metadata::change(state, origin, request).await,
-        Endpoint::Members => metadata::change_member(state, origin, request).await,
-        Endpoint::Recover => metadata::recover(state, origin, request).await,
+        Endpoint::Buckets => metadata::change(connection, request).await,
+        Endpoint::Members => metadata::change_member(connection, request).await,
+        Endpoint::Recover => metadata::recover(connection, request).await,
         Endpoint::Compact => audited("node compact").end(status::compact(state).await),
         Endpoint::TrustClocks => audited("cluster trust-clocks").end(repair::trust_clocks(state)),
-        Endpoint::Top => top::answer(state, request.uri()).await,
+        Endpoint::Top => top::answer(connection, request.uri()).await,
         Endpoint::Heartbeat => heartbeat(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => Ok(metrics(state)),

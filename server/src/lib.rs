@@ -6,18 +6,22 @@
 //! returns.
 //!
 //! # Layout
-//! - [`server`]: the lifecycle, from a [`config`] to shutdown; [`error`]: startup and fatal errors
-//! - [`cluster_file`]: the file that describes a cluster's first view
-//! - [`storage`]: the data on disk and its identity; `disk`: free space
-//! - `pipeline`: executes operations; `budget`: limits on work in flight
-//! - `http`: connections and endpoints; `state`: the state that they share with background tasks
-//! - `metadata`: the first view, the metadata log, and the view in effect
-//! - `tls`: certificates and their roles; [`access`]: scopes, and roles for other certificates
-//! - `peers`: heartbeats and connections between nodes
-//! - `background`: hinted handoff, rebalancing, repair and the sweep
-//! - `metrics`: counters, gauges and histograms; [`log`]: the queue in front of standard error
-//! - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: access to the operating
-//!   system
+//! A module imports none from an earlier group, which `make tidy` checks.
+//!
+//! 1. [`server`]: the lifecycle, from a configuration to shutdown
+//! 2. `http`: connections and endpoints
+//! 3. The subsystems around `state`, which may call each other:
+//!    - `metadata`: the first view and the metadata log
+//!    - `peers`: heartbeats, connections and requests between nodes
+//!    - `background`: the driver of the workers, such as hinted handoff, rebalancing and repair
+//!    - `delegate`: read repair and Paxos rounds for read-only clients
+//! 4. `pipeline`: executes operations under the view in effect; `meters`: size limits of requests
+//! 5. The foundations:
+//!    - [`storage`]: the data on disk and its identity; `disk`: free space
+//!    - [`config`]; [`cluster_file`]: a cluster's first view; [`error`]: startup and fatal errors
+//!    - `tls`: certificates and their roles; [`access`]: scopes, and roles for other certificates
+//!    - `metrics`; [`log`]: the queue in front of standard error; `budget`: work in flight
+//!    - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: the operating system
 // Only `scheduling`, `pipeline::reply` and a test in `net` are exempt.
 #![deny(unsafe_code)]
 #![warn(missing_docs)]
@@ -36,6 +40,7 @@ mod budget;
 mod clock;
 pub mod cluster_file;
 pub mod config;
+mod delegate;
 mod descriptors;
 mod disk;
 pub mod error;
@@ -43,6 +48,7 @@ mod http;
 pub mod log;
 pub mod memory;
 mod metadata;
+mod meters;
 mod metrics;
 mod net;
 mod peers;

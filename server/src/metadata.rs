@@ -6,7 +6,7 @@
 //!
 //! # Layout
 //! - this file: handling requests about the log
-//! - `first_view`: where the first view comes from; `served`: the view in effect
+//! - `first_view`: where the first view comes from
 //! - `founding`: joins or founds the cluster of a node that has `peers`
 //! - `propose`: turns a change into the next epoch, and completes unfinished epochs
 //! - `recover`: forced reconfiguration, when an operator declares the voters lost
@@ -27,13 +27,12 @@ pub(crate) mod propose;
 pub(crate) mod reconcile;
 pub(crate) mod recover;
 mod resync;
-pub(crate) mod served;
 mod space;
 
 use crate::clock;
-use crate::metadata::served::{Current, ServedView};
 use crate::peers::introduce;
 use crate::pipeline::Failed;
+use crate::pipeline::served::{Current, ServedView};
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;

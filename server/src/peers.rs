@@ -10,6 +10,7 @@
 //! - [`incarnation`]: the store incarnations that peers remember
 //! - [`duplicate`]: other processes that run as this node
 //! - [`link`]: connections to peers; `metered`: their progress
+//! - [`request`]: operations on another node
 //! - [`moved`]: members whose address in the view is stale
 //! - [`survey`]: questions to many nodes, through a tree of requests
 
@@ -19,6 +20,7 @@ pub(crate) mod introduce;
 pub(crate) mod link;
 mod metered;
 pub(crate) mod moved;
+pub(crate) mod request;
 pub(crate) mod survey;
 mod time;
 

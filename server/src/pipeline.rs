@@ -15,7 +15,7 @@
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
 //! - `queue`: hands jobs to a shard's thread; `reply`: hands its answers back
 //! - `readers`: reads from memory and from disk; `pool`: the threads for the disk
-//! - `prefetch`: the reads that writes need
+//! - `prefetch`: the reads that writes need; `served`: the view in effect
 //! - `sync_waiters`: answers that wait for a sync; `split`: a request's operations by stage
 //! - `ranges`: purge marks and fingerprints; `watch_log`: change notices
 //! - `admission`: load shedding; `warnings`: rate limit of per-bucket warnings
@@ -28,6 +28,7 @@ mod queue;
 pub(crate) mod ranges;
 mod readers;
 mod reply;
+pub(crate) mod served;
 mod shards;
 mod split;
 mod sync_waiters;
@@ -41,7 +42,6 @@ use crate::budget::{Budget, Gate, Share};
 use crate::clock::{self, ClusterClock};
 use crate::config::Limits;
 use crate::disk::Disk;
-use crate::metadata::served::{Current, ServedView};
 use crate::metrics::{Metrics, UnderWay};
 use crate::scheduling::run_soon;
 use crate::storage::Engine;
@@ -63,6 +63,7 @@ use commit::GroupCommit;
 use queue::{Jobs, Queue};
 use ranges::Ranges;
 use readers::{PageTurns, Readers};
+use served::{Current, ServedView};
 use shards::{Shards, Submitted, Writes};
 use split::{Split, is_repair_write};
 use std::mem::take;

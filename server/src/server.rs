@@ -4,6 +4,7 @@ use crate::background::{self, Background};
 use crate::budget::Budget;
 use crate::clock;
 use crate::config::Config;
+use crate::delegate::Delegate;
 use crate::descriptors;
 use crate::disk::Disk;
 use crate::error::{DirectoryError, ServerError};
@@ -11,13 +12,14 @@ use crate::http::accept;
 use crate::metadata::first_view::FirstView;
 use crate::metadata::founding::Notice;
 use crate::metadata::membership::{self, Membership};
-use crate::metadata::served::{Current, ServedView};
 use crate::metadata::{self, Ended, Metadata};
+use crate::meters::Meters;
 use crate::metrics::Metrics;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::peers::{self, Peers};
 use crate::pipeline::ranges::Ranges;
+use crate::pipeline::served::{Current, ServedView};
 use crate::pipeline::{Parts, Pipeline};
 use crate::random;
 use crate::state::State;
@@ -154,9 +156,8 @@ impl Server {
             known: KnownIncarnations::new(node, marks),
             membership,
             background: Background::new(&config.limits),
-            turns: Default::default(),
-            sampler: Default::default(),
-            audit: Arc::default(),
+            delegate: Delegate::new(),
+            meters: Meters::default(),
             metrics,
             memory,
             stopping: AtomicBool::new(false),

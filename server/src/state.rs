@@ -4,15 +4,16 @@ use crate::background::Background;
 use crate::budget::Budget;
 use crate::clock;
 use crate::config::Limits;
-use crate::http::{audit, key_queue, top};
+use crate::delegate::Delegate;
 use crate::metadata::Metadata;
 use crate::metadata::membership::Membership;
-use crate::metadata::served::ServedView;
+use crate::meters::Meters;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::pipeline::Pipeline;
+use crate::pipeline::served::ServedView;
 use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Heartbeat, KnownStore};
@@ -40,9 +41,8 @@ pub(crate) struct State {
     /// The addresses in `join` or `peers`.
     pub(crate) seeds: Vec<String>,
     pub(crate) background: Background,
-    pub(crate) turns: key_queue::Turns,
-    pub(crate) sampler: top::Sampler,
-    pub(crate) audit: Arc<audit::Limiter>,
+    pub(crate) delegate: Delegate,
+    pub(crate) meters: Meters,
     pub(crate) metrics: Arc<Metrics>,
     /// The memory budget of requests and replies.
     pub(crate) memory: Arc<Budget>,

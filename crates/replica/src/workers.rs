@@ -5,7 +5,7 @@
 //! each worker in a [`Runner`], which paces it, retries it after an error, and keeps its status.
 //!
 //! # Layout
-//! - this file: the trait, and what a worker reads; `plan`: what it asks for
+//! - this file: the trait, the list of workers, and what they read; `plan`: what it asks for
 //! - `runner`: pacing and retries; `activity`: the status
 //! - `shared`: the state that workers share with each other and with the request path
 //! - [`brake`]: holds back the writers that outrun eviction or the purge
@@ -45,6 +45,7 @@ use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::DiskState;
 use annulet_protocol::view::View;
+use std::fmt::Debug;
 
 /// One kind of background work.
 pub trait Worker {
@@ -88,6 +89,44 @@ pub trait Worker {
     fn read(_local: &Local<'_, impl Store>, job: Self::Job) -> Self::Job {
         job
     }
+}
+
+/// Runs workers of any type.
+pub trait Driver {
+    /// A worker that is ready to run.
+    type Driven;
+
+    /// Takes over a new worker.
+    fn drive<W: Worker<Job: Debug + Send> + Debug + Send + 'static>(
+        self,
+        worker: W,
+    ) -> Self::Driven;
+}
+
+/// Hands a new worker of this kind to a driver. `None`: only the server has it, because it calls
+/// RocksDB.
+pub fn start<D: Driver>(kind: Kind, driver: D) -> Option<D::Driven> {
+    Some(match kind {
+        Kind::AntiEntropy => driver.drive(anti_entropy::AntiEntropy::default()),
+        Kind::Purge => driver.drive(purge::Purger::default()),
+        Kind::Expiry => driver.drive(expiry::Expiry::default()),
+        Kind::EarlyExpiry => driver.drive(expiry::EarlyExpiry::default()),
+        Kind::Eviction => driver.drive(eviction::Eviction::default()),
+        Kind::Hints => driver.drive(hints::HintDelivery::default()),
+        Kind::Forwarding => driver.drive(forwarding::Forwarding::default()),
+        Kind::Quarantine => driver.drive(drain::Quarantine::default()),
+        Kind::Siblings => driver.drive(siblings::SiblingReplication::default()),
+        Kind::Inheritance => driver.drive(inheritance::Inheritance::default()),
+        Kind::Streaming => driver.drive(streaming::Streaming::default()),
+        Kind::Drain => driver.drive(drain::Drainer::default()),
+        Kind::DrainCheck => driver.drive(drain::DrainCheck),
+        Kind::BucketRemoval => driver.drive(erasure::BucketRemoval::default()),
+        Kind::Erasure => driver.drive(erasure::Erasure::default()),
+        Kind::Sweep => driver.drive(sweep::Sweeper::default()),
+        Kind::Corruption => driver.drive(corruption::Corruption::default()),
+        Kind::Checkpoint => driver.drive(checkpoint::Checkpointer::default()),
+        Kind::Compaction => return None,
+    })
 }
 
 /// The state of the node at the start of a step.

@@ -1,12 +1,13 @@
 //! Carries out the workers' actions.
 
-use super::delegate::settle;
-use super::request::{ask_under, transfer};
 use super::space::{free_bytes, needs_room};
+use super::transfer::transfer;
 use super::{apply_background, in_store};
 use crate::clock;
+use crate::delegate::settle;
 use crate::metadata::reconcile::held_by;
 use crate::peers::link::Reuse;
+use crate::peers::request::ask_under;
 use crate::state::State;
 use crate::storage::ErasureStep;
 use annulet_protocol::codec;

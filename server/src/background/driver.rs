@@ -8,21 +8,30 @@ use crate::{clock, random};
 use annulet_protocol::timestamp::Stamp;
 use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::RequestContext;
-use annulet_replica::workers::{Action, Kind, Node, Outcome, Runner, Worker};
+use annulet_replica::workers::{Action, Driver, Kind, Node, Outcome, Runner, Worker};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The name of a worker, and the future that runs it. That ends only if the worker panics, or if
-/// the runtime shuts down.
-pub(super) fn task<W>(state: &Arc<State>, worker: W) -> (&'static str, BoxFuture<'static, ()>)
+/// Makes a [`task`] of each worker.
+pub(super) struct Tasks<'a>(pub(super) &'a Arc<State>);
+
+impl Driver for Tasks<'_> {
+    type Driven = BoxFuture<'static, ()>;
+
+    fn drive<W: Worker<Job: Send> + Send + 'static>(self, worker: W) -> Self::Driven {
+        task(self.0, worker)
+    }
+}
+
+/// The future that runs a worker. It ends only if the worker panics, or if the runtime shuts down.
+pub(super) fn task<W>(state: &Arc<State>, worker: W) -> BoxFuture<'static, ()>
 where
     W: Worker<Job: Send> + Send + 'static,
 {
-    let name = worker.kind().name();
-    (name, run(Arc::clone(state), worker).map(drop).boxed())
+    run(Arc::clone(state), worker).map(drop).boxed()
 }
 
 /// Gives `work` the state of this node as the workers read it.
@@ -99,7 +108,7 @@ where
 async fn woken(state: &State, kind: Kind) {
     match kind {
         Kind::Forwarding => state.pipeline.forwarding_queued().await,
-        Kind::Eviction => state.background.meters.demanded.notified().await,
+        Kind::Eviction => state.meters.demanded.notified().await,
         _ => state.background.wakes[kind as usize].notified().await,
     }
 }

@@ -24,10 +24,10 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
             report.recovering_ranges = local.recovering_ranges();
         });
         for share in &mut report.buckets {
-            state.background.meters.report(share);
+            state.meters.report(share);
         }
         let delays = &mut report.purge_delays;
-        delays.splice(..0, state.background.meters.expiry_delays());
+        delays.splice(..0, state.meters.expiry_delays());
         delays.truncate(LISTED_MAX);
         report
     })

@@ -5,7 +5,7 @@ use super::body::{Arriving, Source};
 use super::slots::{Closing, Requests, Slot, Slots, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
-use super::{Origin, audit, frames, handle, handshake};
+use super::{Connection, Origin, Shared, audit, frames, handle, handshake};
 use crate::budget::Budget;
 use crate::state::State;
 use crate::tls::role::{Caller, Role};
@@ -60,6 +60,7 @@ pub(crate) async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let slots = Slots::new(most, state.metrics.clone());
+    let shared = Arc::new(Shared::default());
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -83,7 +84,7 @@ pub(crate) async fn serve(
         let state = state.clone();
         let tls = tls.clone();
         let stop = stop.clone();
-        let served = connection(stream, from, state, tls, stop, slot);
+        let served = connection(stream, from, state, shared.clone(), tls, stop, slot);
         connections.spawn(super::IN_REQUEST.scope((), served));
     }
     drop(listener);
@@ -113,6 +114,7 @@ async fn connection(
     stream: TcpStream,
     from: SocketAddr,
     state: Arc<State>,
+    shared: Arc<Shared>,
     tls: Arc<Tls>,
     stop: watch::Receiver<bool>,
     slot: Slot,
@@ -138,7 +140,9 @@ async fn connection(
         () = stopped => return,
     };
     let why = match outcome {
-        Ok(Some(Ok(stream))) => return serve_requests(stream, from, state, stop, slot).await,
+        Ok(Some(Ok(stream))) => {
+            return serve_requests(stream, from, state, shared, stop, slot).await;
+        }
         Ok(None) => return,
         Ok(Some(Err(error))) if is_abandoned(&error) => {
             state.metrics.handshakes_failed.inc();
@@ -148,7 +152,7 @@ async fn connection(
         Err(_) => String::from("timed out"),
     };
     state.metrics.handshakes_failed.inc();
-    audit::handshake_failed(&state, from, &why);
+    audit::handshake_failed(&shared.audit, from, &why);
 }
 
 /// Whether the client has closed the connection, as it does once another node has answered it.
@@ -161,6 +165,7 @@ fn serve_requests(
     stream: TlsStream<TcpStream>,
     address: SocketAddr,
     state: Arc<State>,
+    shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
     slot: Slot,
 ) -> Phase<()> {
@@ -186,14 +191,17 @@ fn serve_requests(
         requests: slot.requests(),
         unread: Arc::default(),
         memory: state.memory.for_one(),
-        state,
-        origin: Origin { caller, address },
-        reached_limit: admitted.and_then(Result::err),
+        connection: Arc::new(Connection {
+            state,
+            shared,
+            origin: Origin { caller, address },
+            reached_limit: admitted.and_then(Result::err),
+        }),
     };
     if !h2 {
         return serve_http1(stream, service, stop, slot);
     }
-    let state = &service.state;
+    let state = &service.connection.state;
     let streams = if is_known || state.open_data {
         state.limits.streams
     } else {
@@ -239,7 +247,8 @@ fn serve_http1(
             }
         })
     });
-    let mut http = http1_settings(&service.state).serve_connection(TokioIo::new(stream), call);
+    let mut http =
+        http1_settings(&service.connection.state).serve_connection(TokioIo::new(stream), call);
     Box::pin(async move {
         let mut end = std::pin::pin!(end(&slot, &service, stop));
         let (ended, closing) = tokio::select! {
@@ -282,12 +291,14 @@ fn log_close(ended: Result<(), impl std::fmt::Display>) {
 /// requests are answered.
 async fn end(slot: &Slot, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
     let Service {
+        connection, unread, ..
+    } = service;
+    let Connection {
         state,
         origin,
-        unread,
         reached_limit,
         ..
-    } = service;
+    } = &**connection;
     let idle = Duration::from_millis(state.limits.idle_ms);
     let stalled = Duration::from_millis(state.limits.request_ms);
     let why = tokio::select! {
@@ -319,12 +330,9 @@ async fn within<E>(
 /// Answers the requests of one connection, on any transport.
 #[derive(Clone)]
 pub(super) struct Service {
-    pub(super) state: Arc<State>,
+    pub(super) connection: Arc<Connection>,
     pub(super) requests: Requests,
     pub(super) memory: Arc<Budget>,
-    origin: Origin,
-    /// The connection limit, if it keeps this client out.
-    reached_limit: Option<usize>,
     unread: Arc<Unread>,
 }
 
@@ -335,14 +343,12 @@ impl Service {
         request: Request<Source>,
         under_way: UnderWay,
     ) -> impl Future<Output = Response<Waiting>> + use<> {
-        let state = self.state.clone();
-        let origin = self.origin.clone();
-        let reached_limit = self.reached_limit;
+        let connection = self.connection.clone();
         let memory = self.memory.clone();
         let unread = self.unread.clone();
         let request = request.map(|body| Arriving { body, memory });
         async move {
-            let mut response = handle(state, origin, request, reached_limit).await;
+            let mut response = handle(&connection, request).await;
             let rest = response.extensions_mut().remove().unwrap_or_default();
             response.map(|bytes| Waiting::new(bytes, rest, under_way, unread))
         }

@@ -9,9 +9,8 @@ pub(super) use commands::Command;
 
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, refusal};
-use super::{Endpoint, Origin};
+use super::{Connection, Endpoint, Origin};
 use crate::clock;
-use crate::state::State;
 use crate::tls::role::Caller;
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
@@ -23,7 +22,7 @@ use std::time::Duration;
 
 /// The rate limits of the log.
 #[derive(Debug, Default)]
-pub(crate) struct Limiter(Mutex<[Allowance; Kind::COUNT]>);
+pub(super) struct Limiter(Mutex<[Allowance; Kind::COUNT]>);
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -55,10 +54,10 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn begin(state: &State, origin: &Origin, command: Command) -> Self {
+    pub(super) fn begin(connection: &Connection, command: Command) -> Self {
         Self {
-            limiter: Arc::clone(&state.audit),
-            origin: origin.clone(),
+            limiter: Arc::clone(&connection.shared.audit),
+            origin: connection.origin.clone(),
             command,
             outcome: None,
         }
@@ -93,19 +92,19 @@ impl Drop for Entry {
 /// Logs a request that the caller's certificate does not permit. The body of a change names its
 /// object, so it is read if the caller has a certificate and sends it promptly.
 pub(super) async fn refused(
-    state: &State,
-    origin: &Origin,
+    connection: &Connection,
     endpoint: Endpoint,
     request: Request<Arriving>,
     refused: &Refused,
 ) {
+    let (state, origin) = (&connection.state, &connection.origin);
     let is_stranger = matches!(*origin.caller, Caller::Unknown);
     let kind = if is_stranger {
         Kind::Stranger
     } else {
         Kind::Refusal
     };
-    let Some(suppressed) = state.audit.admit(kind, clock::mono_ms()) else {
+    let Some(suppressed) = connection.shared.audit.admit(kind, clock::mono_ms()) else {
         return;
     };
     let mut command = None;
@@ -128,7 +127,8 @@ pub(super) async fn refused(
 }
 
 /// Logs a client's notice that it is about to delete many keys.
-pub(super) fn clearing(state: &State, origin: &Origin, uri: &Uri) -> Result<Response, Refused> {
+pub(super) fn clearing(connection: &Connection, uri: &Uri) -> Result<Response, Refused> {
+    let (state, origin) = (&connection.state, &connection.origin);
     let mut parts = uri.query().unwrap_or_default().split('&');
     let has_prefix = parts.clone().any(|part| part == "prefix=true");
     let number = parts.find_map(|part| part.strip_prefix("bucket=")?.parse().ok());
@@ -141,7 +141,11 @@ pub(super) fn clearing(state: &State, origin: &Origin, uri: &Uri) -> Result<Resp
             why,
         ));
     };
-    if let Some(suppressed) = state.audit.admit(Kind::Notice, clock::mono_ms()) {
+    if let Some(suppressed) = connection
+        .shared
+        .audit
+        .admit(Kind::Notice, clock::mono_ms())
+    {
         let name = if has_prefix { "delete-prefix" } else { "clear" };
         let command = Command::named(name).with_bucket(&bucket.name);
         log(&command, origin, "started", None, suppressed);
@@ -151,8 +155,8 @@ pub(super) fn clearing(state: &State, origin: &Origin, uri: &Uri) -> Result<Resp
 }
 
 /// Logs a failed TLS handshake.
-pub(super) fn handshake_failed(state: &State, from: SocketAddr, why: &str) {
-    if let Some(suppressed) = state.audit.admit(Kind::Stranger, clock::mono_ms()) {
+pub(super) fn handshake_failed(limiter: &Limiter, from: SocketAddr, why: &str) {
+    if let Some(suppressed) = limiter.admit(Kind::Stranger, clock::mono_ms()) {
         let suppressed = (suppressed > 0).then_some(suppressed);
         tracing::warn!(%from, why = shortened(why), suppressed, "TLS handshake failed");
     }

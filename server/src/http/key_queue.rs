@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 type Reply = oneshot::Sender<Answer>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Turns(Mutex<KeyQueues<Reply>>);
+pub(super) struct Turns(Mutex<KeyQueues<Reply>>);
 
 /// Gives up the place or the turn of a request that its client cancels.
 struct Cancellation<'a> {

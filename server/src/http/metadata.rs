@@ -4,7 +4,7 @@
 use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, held, overloaded, refusal};
-use super::{Origin, is_peer};
+use super::{Connection, is_peer};
 use crate::budget::Budget;
 use crate::metadata::propose::{self, NotMade};
 use crate::metadata::{self, recover};
@@ -82,17 +82,17 @@ pub(super) async fn answer(
 
 /// Creates, changes or deletes a bucket.
 pub(super) async fn change(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let state = &connection.state;
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = codec::decode_bucket_request(&body)?;
     let cluster = state.view().cluster;
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    let entry = Entry::begin(state, origin, Command::of_bucket(request.command.clone()));
+    let entry = Entry::begin(connection, Command::of_bucket(request.command.clone()));
     let changing = Arc::clone(state);
     finish(
         entry,
@@ -103,10 +103,10 @@ pub(super) async fn change(
 
 /// Applies a membership change. A peer may only join.
 pub(super) async fn change_member(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let state = &connection.state;
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = codec::decode_member_request(&body)?;
     let cluster = state.view().cluster;
@@ -114,11 +114,10 @@ pub(super) async fn change_member(
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
     let entry = Entry::begin(
-        state,
-        origin,
+        connection,
         Command::of_member(&state.view(), &request.command),
     );
-    if is_peer(&origin.caller) && !matches!(request.command, MemberCommand::Join(_)) {
+    if is_peer(&connection.origin.caller) && !matches!(request.command, MemberCommand::Join(_)) {
         let why = "role peer may only join; other membership changes require role admin";
         let status = StatusCode::FORBIDDEN;
         let kind = FailureKind::Unauthorized;
@@ -140,10 +139,10 @@ async fn finish<R: Serialize>(
 
 /// Runs a forced reconfiguration, or a dry run of it.
 pub(super) async fn recover(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let state = &connection.state;
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = codec::decode_recover_request(&body)?;
     let cluster = state.view().cluster;
@@ -159,7 +158,7 @@ pub(super) async fn recover(
     }
     // Spawned, so that a cancelled request does not leave members fenced.
     let recovering = Arc::clone(state);
-    let begin = || Entry::begin(state, origin, Command::named("cluster recover"));
+    let begin = || Entry::begin(connection, Command::named("cluster recover"));
     let entry = request.proceed.then(begin);
     let recovered = tokio::spawn(async move {
         let reply = recover::recover(&recovering, request).await?;

@@ -2,16 +2,15 @@
 
 use super::body::{self, Arriving, Timeout};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
-use super::screen;
+use super::{Connection, screen};
 use crate::access::Scope;
-use crate::background::delegate;
 use crate::budget::Budget;
 use crate::clock;
+use crate::delegate;
 use crate::metadata::follow;
 use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
 use crate::state::State;
-use crate::tls::role::Caller;
 use annulet_protocol::batch;
 use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -135,17 +134,22 @@ impl Drop for Timed<'_> {
 }
 
 pub(super) async fn answer(
-    state: &Arc<State>,
+    connection: &Connection,
     request: Request<Arriving>,
-    caller: &Caller,
 ) -> Result<Response, Refused> {
+    let Connection { state, shared, .. } = connection;
+    let caller = &*connection.origin.caller;
     let arrived = clock::now();
     let is_peer = super::is_peer(caller);
     let view = state.view();
     let value_bytes_max = view.value_bytes_max as usize;
     let most = codec::request_bytes_max(value_bytes_max);
     let memory = Arc::clone(&request.body().memory);
-    let timeout = [Timeout::Whole, Timeout::EachPiece][usize::from(is_peer)];
+    let timeout = if is_peer {
+        Timeout::EachPiece
+    } else {
+        Timeout::Whole
+    };
     let (body, _share) = body::receive(state, request, most, timeout).await?;
     // A peer's budget leaves out the time on the link.
     let arrived = if is_peer { clock::now() } else { arrived };
@@ -178,11 +182,11 @@ pub(super) async fn answer(
     }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
-    let sampled = state.sampler.begin(caller, &request.operations);
+    let sampled = shared.sampler.begin(caller, &request.operations);
     let answered = if is_recovering {
         Ok(refuse_all(&request.operations))
     } else {
-        run(state, request, arrived, budget, caller.scope(), is_peer).await
+        run(connection, request, arrived, budget, is_peer).await
     };
     let mut answered = answered.map_err(store_failed)?;
     let about = shorten(&mut answered.answers);
@@ -191,7 +195,7 @@ pub(super) async fn answer(
     drop((reply, answered.shares));
     if let Some(calls) = sampled {
         let bytes = received + pieces.head.len() + pieces.value.len() + pieces.tail.len();
-        state.sampler.finish(&view, caller, calls, bytes, arrived);
+        shared.sampler.finish(&view, caller, calls, bytes, arrived);
     }
     response(state, &memory, pieces, answered.may_have_written)
 }
@@ -280,13 +284,14 @@ async fn await_epoch(
 
 /// Runs the operations that the caller's scope permits, and refuses the others.
 async fn run(
-    state: &Arc<State>,
+    connection: &Connection,
     mut request: message::Request,
     arrived: Instant,
     budget: Duration,
-    scope: Option<&Scope>,
     is_peer: bool,
 ) -> Result<Answered, Failed> {
+    let Connection { state, shared, .. } = connection;
+    let scope = connection.origin.caller.scope();
     let view = state.view();
     let (routes, delegated) = screen::divide(&view, scope, &mut request.operations);
     for refusal in routes.refusals() {
@@ -294,13 +299,13 @@ async fn run(
     }
     let epoch = request.epoch;
     if !is_peer {
-        state.sampler.count(&view, &request.operations);
+        shared.sampler.count(&view, &request.operations);
     }
     let mut answered = match &request.operations[..] {
         [Operation::Queue(asked)] => {
             let hash = view.hash(asked.bucket, &asked.key);
             Answered {
-                answers: vec![Box::pin(state.turns.answer(hash, asked)).await],
+                answers: vec![Box::pin(shared.turns.answer(hash, asked)).await],
                 shares: Default::default(),
                 may_have_written: true,
             }
@@ -338,14 +343,16 @@ async fn work(
     } else if !is_peer {
         pipeline.record_client(&request.operations);
     }
-    let meters = &state.background.meters;
+    let meters = &state.meters;
     let metered = if is_peer {
         None
     } else {
         meters.begin(&state.view(), &request.operations)
     };
     if !is_peer && state.workers().admit(&request.operations).is_some() {
-        Box::pin(meters.await_credit(state, &request.operations, budget)).await;
+        let credit =
+            meters.await_credit(state.workers(), &state.metrics, &request.operations, budget);
+        Box::pin(credit).await;
     }
     let deadline = arrived + budget;
     let epoch = request.epoch;

@@ -1,11 +1,10 @@
 //! The endpoint that reads and discards quarantined hints.
 
-use super::Origin;
+use super::Connection;
 use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded, refusal};
 use crate::background::quarantine;
-use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::hints::quarantine::QuarantineRequest;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
@@ -15,10 +14,10 @@ use http::{Request, StatusCode};
 use std::sync::Arc;
 
 pub(super) async fn answer(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let state = &connection.state;
     let memory = Arc::clone(&request.body().memory);
     let (body, share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = QuarantineRequest::decode(&body)?;
@@ -36,7 +35,7 @@ pub(super) async fn answer(
     }
     let command = Command::named("cluster hints --discard").with_node(&state.view(), state.node);
     let count = request.discard.len();
-    let entry = (count > 0).then(|| Entry::begin(state, origin, command.with(&count)));
+    let entry = (count > 0).then(|| Entry::begin(connection, command.with("count", Some(count))));
     let answer = quarantine::answer(state, request).await;
     if let Some(entry) = entry {
         entry.end_with(answer.as_ref().map(drop).map_err(ToString::to_string));

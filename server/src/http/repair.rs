@@ -1,6 +1,6 @@
 //! The repair endpoints: the status of anti-entropy, starting a full repair, and safe time.
 
-use super::Origin;
+use super::Connection;
 use super::audit::{Command, Entry};
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded};
@@ -22,10 +22,10 @@ pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
 }
 
 pub(super) async fn start(
-    state: &Arc<State>,
-    origin: &Origin,
+    connection: &Connection,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
+    let state = &connection.state;
     let (body, _share) = body::message(state, request, REQUEST_OVERHEAD_BYTES).await?;
     let request = RepairRequest::decode(&body)?;
     let cluster = state.view().cluster;
@@ -38,7 +38,7 @@ pub(super) async fn start(
         command = command.with_bucket(&bucket.name);
     }
     let started = repair::start_full_repair(state, request.bucket);
-    Entry::begin(state, origin, command).end(Ok(message(&started)))
+    Entry::begin(connection, command).end(Ok(message(&started)))
 }
 
 /// Moves safe time to the present.

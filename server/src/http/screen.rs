@@ -2,7 +2,7 @@
 //! node, and those that the caller's scope forbids. Their answers are joined again in order.
 
 use crate::access::Scope;
-use crate::background::delegate::is_delegated;
+use crate::delegate::is_delegated;
 use annulet_protocol::message::{Answer, Operation, Refusal};
 use annulet_protocol::view::View;
 

@@ -1,8 +1,8 @@
 //! The endpoint that samples the load and the keys. Nothing is counted between samples.
 
 use super::respond::{self, Refused, Response, overloaded, refusal};
+use super::{Connection, Shared};
 use crate::background::in_store;
-use crate::state::State;
 use crate::storage::wrap::Plain;
 use crate::tls::role::Caller;
 use crate::{clock, random};
@@ -18,13 +18,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub(crate) struct Sampler {
+pub(super) struct Sampler {
     is_running: AtomicBool,
     sample: Mutex<Sample>,
 }
 
 /// Ends the sample, also if its request is cancelled.
-struct Running(Arc<State>);
+struct Running(Arc<Shared>);
 
 impl Sampler {
     pub(super) fn count(&self, view: &View, operations: &[Operation]) {
@@ -72,7 +72,8 @@ impl Drop for Running {
     }
 }
 
-pub(super) async fn answer(state: &Arc<State>, uri: &Uri) -> Result<Response, Refused> {
+pub(super) async fn answer(connection: &Connection, uri: &Uri) -> Result<Response, Refused> {
+    let Connection { state, shared, .. } = connection;
     let ms = uri
         .query()
         .and_then(|query| query.strip_prefix("ms=")?.parse().ok());
@@ -84,12 +85,12 @@ pub(super) async fn answer(state: &Arc<State>, uri: &Uri) -> Result<Response, Re
             why,
         ));
     };
-    if state.sampler.is_running.swap(true, Ordering::Relaxed) {
+    if shared.sampler.is_running.swap(true, Ordering::Relaxed) {
         return Err(overloaded("another sample of keys is running"));
     }
-    let running = Running(Arc::clone(state));
+    let running = Running(Arc::clone(shared));
     tokio::time::sleep(Duration::from_millis(ms)).await;
-    let sample = std::mem::take(&mut *state.sampler.lock());
+    let sample = std::mem::take(&mut *shared.sampler.lock());
     let top = in_store(state, move |state| {
         let _running = running;
         sample.finish(

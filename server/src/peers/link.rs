@@ -2,6 +2,7 @@
 
 use super::metered::{Meter, Metered};
 use super::moved::Moved;
+use crate::descriptors::IDLE_LINKS_MIN;
 use crate::tls::role::{Caller, Role};
 use crate::tls::{self, Tls};
 use crate::{clock, descriptors, net};
@@ -22,12 +23,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The idle connections that both pools together may always keep.
-pub(crate) const IDLE_MIN: usize = BRIEF.count_max + LASTING.count_max;
 /// A machine that has lost its power does not close its connections, so a request over an idle one
 /// waits for seconds before it is sent over a new one. Most connections are therefore kept briefly.
 const BRIEF: PoolLimits = PoolLimits {
-    count_max: 96,
+    count_max: IDLE_LINKS_MIN - LASTING.count_max,
     idle_max: Duration::from_secs(3),
     age_max: Duration::from_secs(20),
 };
@@ -57,7 +56,7 @@ pub(crate) struct Links {
     pub(crate) moved: Moved,
     brief: Pool,
     lasting: Pool,
-    /// The most connections that file descriptors allow beyond [`IDLE_MIN`].
+    /// The most connections that file descriptors allow beyond [`IDLE_LINKS_MIN`].
     extra_max: usize,
 }
 
@@ -94,7 +93,7 @@ impl Links {
             moved: Moved::default(),
             brief: Pool::new(BRIEF),
             lasting: Pool::new(LASTING),
-            extra_max: descriptors::idle_links() - IDLE_MIN,
+            extra_max: descriptors::idle_links() - IDLE_LINKS_MIN,
         }
     }
 

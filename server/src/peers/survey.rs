@@ -180,7 +180,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let has_errors = health.background_errors > 0 || health.reclaim_suspended;
     let is_ready = state.metadata.has_begun() && !state.stopping.load(Ordering::Acquire);
     let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
-    let delays = state.background.meters.expiry_delays();
+    let delays = state.meters.expiry_delays();
     let has_one_way_link = state.peers.heartbeats().has_one_way_link();
     let checks = [
         (Problem::DiskFull, disk == DiskState::Full),

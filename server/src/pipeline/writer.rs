@@ -5,7 +5,7 @@ use super::admission::Admission;
 use super::shards::Writes;
 use super::{Jobs, Shared, lock, refuse_all, reply, run_stage, too_late};
 use crate::clock;
-use crate::metadata::served::ServedView;
+use crate::pipeline::served::ServedView;
 use crate::storage::read_ahead::{Prefetched, ReadAhead};
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};

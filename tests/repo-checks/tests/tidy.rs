@@ -48,23 +48,37 @@ fn pure_crates_enable_no_system_randomness() {
 fn lower_layers_do_not_import_higher_ones() {
     let files = rust_files();
     let mut upward = Vec::new();
-    for (lower, higher) in [
-        ("server/src/background", "http"),
-        ("server/src/metadata", "http"),
-        ("server/src/peers", "http"),
-        ("client-core/src/driver", "bucket"),
-        ("client-core/src/net", "bucket"),
-    ] {
-        let layer = files.iter().filter(|file| file.path.starts_with(lower));
-        assert!(layer.clone().count() > 1, "{lower} has moved");
-        for TextFile { path, text } in layer {
-            let imports = |parent| names_in(parent, text).contains(&higher);
-            if imports("crate::") || imports("super::") {
-                upward.push(format!("{path} imports {higher}"));
-            }
+    let mut check = |lower: &str, higher: &[&str], parents: &[&str]| {
+        let is_within = |file: &&TextFile| {
+            let rest = file.path.strip_prefix(lower).unwrap_or_default();
+            (rest == ".rs" || rest.starts_with('/')) && !rest.contains("tests")
+        };
+        assert!(
+            files.iter().any(|file| is_within(&file)),
+            "{lower} has moved"
+        );
+        for TextFile { path, text } in files.iter().filter(is_within) {
+            let names = parents.iter().flat_map(|parent| names_in(parent, text));
+            let names = names.filter(|name| higher.contains(name));
+            upward.extend(names.map(|name| format!("{path} imports {name}")));
         }
+    };
+    for lower in ["client-core/src/driver", "client-core/src/net"] {
+        check(lower, &["bucket"], &["crate::", "super::"]);
     }
-    assert_clean(upward, "keep shared state in `State` or in `Client`");
+    let mut higher = Vec::new();
+    for layer in SERVER_LAYERS {
+        for module in *layer {
+            check(&format!("server/src/{module}"), &higher, &["crate::"]);
+        }
+        higher.extend(*layer);
+    }
+    let modules = files.iter().filter_map(|file| {
+        let name = file.path.strip_prefix("server/src/")?.strip_suffix(".rs")?;
+        (name != "lib" && !name.contains('/') && !higher.contains(&name)).then_some(name)
+    });
+    upward.extend(modules.map(|name| format!("server/src/{name}.rs is in no layer")));
+    assert_clean(upward, "move what both need into the lower layer");
 }
 
 #[test]
@@ -129,11 +143,7 @@ fn packages_of_other_languages_have_the_version_of_the_crates() {
     let version = format!("\"version\": \"{}\",", env!("CARGO_PKG_VERSION"));
     let python = read(&root().join("bindings/python/pyproject.toml"));
     let mut others = Vec::new();
-    for name in [
-        "package.json",
-        "package-lock.json",
-        "bench/package-lock.json",
-    ] {
+    for name in ["package.json", "package-lock.json"] {
         let path = format!("bindings/node/{name}");
         let text = read(&root().join(&path));
         // A lock file repeats the version for each directory that contains the package.
@@ -597,6 +607,32 @@ fn section<'a>(manifest: &'a str, heading: &str) -> Vec<&'a str> {
 const FILE_LINES_MAX: usize = 800;
 const LINE_COLUMNS_MAX: usize = 100;
 const GENERATED_SWIFT: &str = "bindings/swift/Sources/AnnuletCore/";
+
+/// The modules of the server, from the top. A module imports none from an earlier layer.
+const SERVER_LAYERS: &[&[&str]] = &[
+    &["server"],
+    &["http"],
+    &["state", "metadata", "peers", "background", "delegate"],
+    &["pipeline", "meters"],
+    &[
+        "storage",
+        "disk",
+        "config",
+        "cluster_file",
+        "error",
+        "tls",
+        "access",
+        "metrics",
+        "log",
+        "budget",
+        "memory",
+        "clock",
+        "random",
+        "net",
+        "descriptors",
+        "scheduling",
+    ],
+];
 
 const PURE_CRATES: [&str; 6] = [
     "annulet-coordinator",

@@ -1,7 +1,7 @@
 //! Runs both loops of [anti-entropy](crate::repair::anti_entropy).
 
 use super::{Action, Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
-use crate::repair::anti_entropy::{self, AntiEntropy, Local, Scope};
+use crate::repair::anti_entropy::{self, Local, Scope};
 use crate::repair::maintenance::{Progress, merge_priority};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::codec::request_bytes_max;
@@ -24,8 +24,8 @@ const REQUESTS_MAX: usize = 1_024;
 
 /// Compares ranges, proves their purges, and recovers them.
 #[derive(Debug, Default)]
-pub struct Repairer {
-    logic: AntiEntropy,
+pub struct AntiEntropy {
+    logic: anti_entropy::AntiEntropy,
     /// The time of the first step, from which the logic counts.
     started_ms: Option<u64>,
     /// By scope.
@@ -42,7 +42,7 @@ struct Loop {
     due_ms: u64,
 }
 
-/// An action of one loop of [`Repairer`].
+/// An action of one loop of [`AntiEntropy`].
 #[derive(Debug)]
 pub enum Job {
     /// Asking this peer.
@@ -67,7 +67,7 @@ pub struct RepairControl {
     dropped_early: BTreeSet<RangeId>,
 }
 
-impl Worker for Repairer {
+impl Worker for AntiEntropy {
     type Job = (Scope, Job);
     const OVERLAPS: bool = true;
 
@@ -81,7 +81,7 @@ impl Worker for Repairer {
         plan: &mut Plan<Self::Job>,
     ) -> Result<Pace, StoreError> {
         if self.started_ms.is_none() {
-            self.logic = AntiEntropy::new(node.settings.timing);
+            self.logic = anti_entropy::AntiEntropy::new(node.settings.timing);
         }
         let local = &self.local(node);
         self.take_requests(node, local);
@@ -142,7 +142,7 @@ impl Worker for Repairer {
     }
 }
 
-impl Repairer {
+impl AntiEntropy {
     fn local<'a, S>(&mut self, node: &Node<'a, S>) -> Local<'a, S> {
         let started_ms = *self.started_ms.get_or_insert(node.local.mono_ms);
         Local {

@@ -18,14 +18,14 @@ const TIMEOUT_MS: u64 = 5_000;
 
 /// Repairs one corrupt record at a time.
 #[derive(Debug, Default)]
-pub struct Restorer {
+pub struct Corruption {
     repair: CorruptionRepair,
     /// The inquiry in flight, and its answers so far.
     inquiry: Option<(Inquiry, Vec<(NodeId, Answer)>)>,
     reread_ms: Option<u64>,
 }
 
-/// An action of [`Restorer`].
+/// An action of [`Corruption`].
 #[derive(Debug)]
 pub enum Job {
     /// Reading this replica's copy.
@@ -34,7 +34,7 @@ pub enum Job {
     Store(Bytes),
 }
 
-impl Worker for Restorer {
+impl Worker for Corruption {
     type Job = Job;
 
     fn kind(&self) -> Kind {

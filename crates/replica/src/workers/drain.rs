@@ -196,7 +196,7 @@ impl Worker for Quarantine {
             self.exchange.begin(round, plan);
         } else if let Some(Ended { tasks, .. }) = self.exchange.advance(node, plan) {
             if tasks.is_empty() {
-                return Ok(Pace::after(long_ms));
+                return Ok(Pace::asleep(long_ms));
             }
             plan.count(tasks.len() as u64);
             plan.write(None, tasks);

@@ -30,7 +30,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// Enforces size limits. The request path wakes it after it has changed the
 /// [demand](super::Shared::demand).
 #[derive(Debug, Default)]
-pub struct Limiter {
+pub struct Eviction {
     epoch: Option<u64>,
     buckets: BTreeMap<u32, Limited>,
     inquiries: Inquiries,
@@ -54,7 +54,7 @@ struct Limited {
     measured: Option<(u64, u64)>,
 }
 
-/// An action of [`Limiter`].
+/// An action of [`Eviction`].
 #[derive(Debug)]
 pub enum Job {
     /// Dropping expired values.
@@ -67,7 +67,7 @@ pub enum Job {
     Ask(Asked),
 }
 
-impl Worker for Limiter {
+impl Worker for Eviction {
     type Job = Job;
     const OVERLAPS: bool = true;
 
@@ -131,7 +131,7 @@ impl Worker for Limiter {
     }
 }
 
-impl Limiter {
+impl Eviction {
     fn due_ms<S>(&self, node: &Node<'_, S>) -> u64 {
         let demand = node.shared.demand.lock();
         let is_new_epoch = self.epoch != Some(node.view().ordinal());

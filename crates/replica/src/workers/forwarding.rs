@@ -120,7 +120,10 @@ fn settle<S>(
 ) {
     let outcome = forward::Outcome::of(request, answers);
     plan.count(outcome.delivered());
-    plan.notify(Notice::Forwarded(outcome.delivered(), outcome.dropped()));
+    plan.notify(Notice::Forwarded {
+        delivered: outcome.delivered(),
+        dropped: outcome.dropped(),
+    });
     match outcome.task() {
         Some(task) => plan.write(Job::Store(outcome), vec![task]),
         None => {

@@ -102,7 +102,10 @@ fn store<S>(
     let delivered = answers.unwrap_or_default().iter().filter(is_written);
     let delivered = delivered.count() as u64;
     plan.count(delivered);
-    plan.notify(Notice::Delivered(delivered, batch.corrupt as u64));
+    plan.notify(Notice::Delivered {
+        delivered,
+        corrupt: batch.corrupt as u64,
+    });
     let mut replayer = node.shared.replayer.lock();
     let tasks = replayer.handle_answers(&batch, answers, node.local.mono_ms, node.random);
     let tasks = batch.tasks.into_iter().chain(tasks).map(Mutation::Task);

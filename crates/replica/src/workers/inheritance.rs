@@ -1,7 +1,7 @@
 //! Fetches the [purge marks](crate::repair::inheritance) of the ranges that move to this node.
 
 use super::{Action, Kind, Lane, Node, Outcome, Pace, Plan, Request, Worker};
-use crate::repair::inheritance::Inheritance;
+use crate::repair::inheritance;
 use crate::repair::maintenance::Maintenance;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
@@ -14,7 +14,7 @@ const RETRY_MS: u64 = 200;
 
 /// Inherits marks. An attempt ends as soon as enough replicas have answered.
 #[derive(Debug, Default)]
-pub struct Heir {
+pub struct Inheritance {
     attempt: u64,
     stage: Stage,
 }
@@ -24,7 +24,7 @@ enum Stage {
     #[default]
     Ready,
     /// It waits for this many more replicas.
-    Asking(Inheritance, usize),
+    Asking(inheritance::Inheritance, usize),
     /// It writes the marks, and has succeeded for every range so far or not.
     Marking(bool),
     /// An attempt failed at this time, and in this epoch.
@@ -34,7 +34,7 @@ enum Stage {
 /// The attempt and the replica that an action asks, or `None` for a step that writes marks.
 type Job = Option<(u64, NodeId)>;
 
-impl Worker for Heir {
+impl Worker for Inheritance {
     type Job = Job;
     const OVERLAPS: bool = true;
 
@@ -57,7 +57,8 @@ impl Worker for Heir {
             }
             Stage::Ready | Stage::Failed(..) => self.stage = Stage::Ready,
         }
-        let inheritance = Inheritance::of(local.replica, node.view(), local.context.marks);
+        let inheritance =
+            inheritance::Inheritance::of(local.replica, node.view(), local.context.marks);
         plan.set_backlog(inheritance.as_ref().map_or(0, |one| one.pending().len()) as u64);
         if let Some(inheritance) = inheritance {
             self.attempt += 1;

@@ -132,10 +132,20 @@ pub enum Notice {
     Confirmed,
     /// The counts of the stored hints.
     Hints(Tally),
-    /// The numbers of hints that were delivered, and that could not be read.
-    Delivered(u64, u64),
-    /// The numbers of records that were forwarded, and that were left to anti-entropy.
-    Forwarded(u64, u64),
+    /// A batch of hints has ended.
+    Delivered {
+        /// The hints that their replica has stored.
+        delivered: u64,
+        /// Those that could not be read.
+        corrupt: u64,
+    },
+    /// A batch of forwarded records has ended.
+    Forwarded {
+        /// The records that the other region has stored.
+        delivered: u64,
+        /// Those that were left to anti-entropy.
+        dropped: u64,
+    },
     /// This many streamed bytes were stored.
     Copied(u64),
     /// The replicas of an unreachable node are being rebuilt.

@@ -17,6 +17,8 @@ pub struct Pace {
     /// The worker rests this many times as long as the step and its actions took.
     rest: u64,
     state: WorkerState,
+    /// Whether a wake-up ends the pause.
+    is_wakeable: bool,
 }
 
 /// A worker and its schedule. Times are those of [`Local::mono_ms`](super::Local::mono_ms).
@@ -45,12 +47,21 @@ impl Pace {
             ms,
             rest: 0,
             state: WorkerState::Working,
+            is_wakeable: false,
         }
     }
 
     /// There is nothing to do until a wake-up, or a check in this many milliseconds. A new view
     /// wakes every worker.
     pub const fn idle(ms: u64) -> Self {
+        Self {
+            is_wakeable: true,
+            ..Self::asleep(ms)
+        }
+    }
+
+    /// There is nothing to do for this many milliseconds, even after a wake-up.
+    pub const fn asleep(ms: u64) -> Self {
         Self {
             state: WorkerState::Idle,
             ..Self::after(ms)
@@ -99,10 +110,8 @@ impl<W: Worker> Runner<W> {
 
     /// There may be new work. That ends an idle pause, but neither pacing nor a backoff.
     pub fn wake(&mut self) {
-        match self.pace.state {
-            WorkerState::Idle => self.hurry(),
-            WorkerState::Working if W::OVERLAPS => self.hurry(),
-            _ => {}
+        if self.pace.is_wakeable || W::OVERLAPS && self.pace.state == WorkerState::Working {
+            self.hurry();
         }
     }
 

@@ -64,10 +64,11 @@ impl Worker for Sweeper {
             .saturating_sub(self.swept);
         plan.set_backlog(if is_over { 0 } else { left });
         handle_findings(node, found, plan);
-        // Not an idle pause, which every new view would end.
-        Ok(Pace::after(
-            step_ms + BETWEEN_PASSES_MS * u64::from(is_over),
-        ))
+        Ok(if is_over {
+            Pace::asleep(step_ms + BETWEEN_PASSES_MS)
+        } else {
+            Pace::after(step_ms)
+        })
     }
 }
 

@@ -179,6 +179,33 @@ fn a_failing_worker_backs_off_and_is_logged_at_a_bounded_rate() {
     assert!(status.last_error.unwrap().len() <= annulet_protocol::workers::ERROR_BYTES_MAX);
 }
 
+#[test]
+fn the_sweep_is_idle_between_passes_and_no_wake_up_starts_one() {
+    let mut bench = Bench::new(sweep::Sweeper::default(), MemoryStore::default());
+    while bench.runner.pause_ms(0) < Some(60_000) {
+        bench.runner.hurry();
+        bench.turn(0, Vec::new());
+    }
+    assert_eq!(bench.shared.statuses(0)[0].state, WorkerState::Idle);
+    bench.runner.wake();
+    assert!(bench.runner.pause_ms(0) >= Some(60_000));
+}
+
+#[test]
+fn each_kind_starts_a_worker_of_that_kind() {
+    struct Named;
+    impl Driver for Named {
+        type Driven = Kind;
+
+        fn drive<W: Worker>(self, worker: W) -> Kind {
+            worker.kind()
+        }
+    }
+    for &kind in Kind::ALL {
+        assert_eq!(start(kind, Named).unwrap_or(Kind::Compaction), kind);
+    }
+}
+
 /// A store whose files of records cannot be opened.
 struct Unreadable(MemoryStore);
 

@@ -68,12 +68,13 @@ impl Session {
     }
 
     pub(super) fn upload_time_max(&self) -> Duration {
-        Duration::from_millis(self.service.state.limits.request_ms)
+        Duration::from_millis(self.service.connection.state.limits.request_ms)
     }
 
     /// Whether no input is taken until a reply has been sent.
     pub(super) fn is_full(&self) -> bool {
-        self.running.len() + self.replies.len() >= self.service.state.limits.streams as usize
+        self.running.len() + self.replies.len()
+            >= self.service.connection.state.limits.streams as usize
     }
 
     pub(super) fn has_output(&self) -> bool {
@@ -224,7 +225,8 @@ impl Session {
     }
 
     fn begin(&self, header: Header) -> Upload {
-        let most = codec::request_bytes_max(self.service.state.view().value_bytes_max as usize);
+        let most =
+            codec::request_bytes_max(self.service.connection.state.view().value_bytes_max as usize);
         Upload {
             body: Collector::new(header.length as usize, most, &self.service.memory),
             target: Vec::new(),

@@ -8,7 +8,7 @@ use super::oracle::KeyId;
 use super::repair_faults::RepairFault;
 use super::scenario::Micros;
 use super::server::{Return, Server, State};
-use super::workers::{Driven, driven};
+use super::workers::{Driven, Simulated};
 use super::world::{Event, World, key_bytes};
 use annulet_protocol::codec;
 use annulet_protocol::hash::parse_storage_key;
@@ -23,7 +23,7 @@ use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Task;
 use annulet_replica::size_limit::recency::Recency;
-use annulet_replica::workers::{self, Kind, Outcome, Settings, Shared};
+use annulet_replica::workers::{self, Driver, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,35 +142,22 @@ impl World {
             Fault::Copy(fault) => drain.fault = Some(fault),
             _ => {}
         }
-        let mut all = vec![
-            driven(workers::erasure::BucketRemoval::default(), settings),
-            driven(workers::erasure::Erasure::default(), settings),
-            driven(workers::hints::HintDelivery::default(), settings),
-            driven(workers::forwarding::Forwarding::default(), settings),
-            driven(workers::inheritance::Heir::default(), settings),
-            driven(workers::streaming::Streaming::default(), settings),
-            driven(workers::drain::Drainer::new(drain), settings),
-            driven(workers::drain::DrainCheck, settings),
-            driven(workers::drain::Quarantine::default(), settings),
-            driven(workers::siblings::SiblingReplication::default(), settings),
-            driven(workers::corruption::Restorer::default(), settings),
-            driven(workers::checkpoint::Checkpointer::default(), settings),
-            driven(workers::purge::Purger::default(), settings),
-            driven(workers::eviction::Limiter::default(), settings),
-            driven(workers::sweep::Sweeper::default(), settings),
-            driven(workers::expiry::Expiry::default(), settings),
-            driven(workers::expiry::EarlyExpiry::default(), settings),
-        ];
         if let Some(repair) = self.scenario.repair {
             settings.timing = repair.timing;
-            all.push(driven(workers::anti_entropy::Repairer::default(), settings));
+        }
+        let start = |&kind| Some((kind, workers::start(kind, Simulated(settings))?));
+        let mut all: BTreeMap<_, _> = Kind::ALL.iter().filter_map(start).collect();
+        let drainer = workers::drain::Drainer::new(drain);
+        all.insert(Kind::Drain, Simulated(settings).drive(drainer));
+        if self.scenario.repair.is_none() {
+            all.remove(&Kind::AntiEntropy);
         }
         // A reply from before the crash could complete a quorum with votes cast after the merge.
         if self.servers[server].marks.loss() == Some(Loss::Synced) {
             let wait_us = (self.scenario.timeout_ms_max + 1) * 1_000;
             self.servers[server].background.repairs_from_us = self.now_us + wait_us;
         }
-        self.servers[server].background.workers = all.into_iter().collect();
+        self.servers[server].background.workers = all;
         // The node reports the stored progress of its streams from the start.
         self.run_worker(server, Kind::Streaming);
         let life = self.servers[server].life;

@@ -17,7 +17,7 @@ use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::Store;
 use annulet_replica::workers::{
-    Action, Kind, Lane, Node, Notice, Outcome, Request, Runner, Settings, Worker,
+    Action, Driver, Kind, Lane, Node, Notice, Outcome, Request, Runner, Settings, Worker,
 };
 use bytes::Bytes;
 use rand::Rng;
@@ -61,17 +61,19 @@ pub(crate) enum WorkerStep {
     End(u64, Outcome),
 }
 
-/// Starts a worker.
-pub(crate) fn driven<W>(worker: W, settings: &Settings) -> (Kind, Box<dyn Driven>)
-where
-    W: Worker<Job: Debug> + Debug + 'static,
-{
-    let numbered = Numbered {
-        runner: Runner::new(worker, settings, 0),
-        jobs: BTreeMap::new(),
-        count: 0,
-    };
-    (numbered.runner.kind(), Box::new(numbered))
+/// Starts workers with these settings.
+pub(crate) struct Simulated<'a>(pub(crate) &'a Settings);
+
+impl Driver for Simulated<'_> {
+    type Driven = Box<dyn Driven>;
+
+    fn drive<W: Worker<Job: Debug> + Debug + 'static>(self, worker: W) -> Self::Driven {
+        Box::new(Numbered {
+            runner: Runner::new(worker, self.0, 0),
+            jobs: BTreeMap::new(),
+            count: 0,
+        })
+    }
 }
 
 impl<W: Worker<Job: Debug> + Debug> Driven for Numbered<W> {
@@ -223,15 +225,7 @@ impl World {
     fn worker_turn(&mut self, server: usize, kind: Kind, ended: Option<(u64, Outcome)>) {
         let turned = self.with_worker(server, kind, |worker, node| worker.turn(node, ended));
         for notice in turned.notices {
-            match notice {
-                Notice::Confirmed => self.coverage.hit("background", "confirmed"),
-                Notice::Forwarded(_, 1..) => self.coverage.hit("regions", "dropped"),
-                Notice::BrakeEased if !self.servers[server].held.is_empty() => {
-                    self.schedule_at(self.now_us, Event::BrakeDue { server });
-                }
-                Notice::FullQuotas(full) => self.servers[server].full_quotas = full,
-                _ => {}
-            }
+            self.handle_notice(server, notice);
         }
         for (job, action) in turned.actions {
             match action {
@@ -252,6 +246,43 @@ impl World {
         }
         for kind in turned.wakes {
             self.run_worker(server, kind);
+        }
+    }
+
+    fn handle_notice(&mut self, server: usize, notice: Notice) {
+        match notice {
+            Notice::Confirmed => self.coverage.hit("background", "confirmed"),
+            Notice::Forwarded { dropped: 1.., .. } => self.coverage.hit("regions", "dropped"),
+            Notice::BrakeEased => {
+                if !self.servers[server].held.is_empty() {
+                    self.schedule_at(self.now_us, Event::BrakeDue { server });
+                }
+            }
+            Notice::FullQuotas(full) => self.servers[server].full_quotas = full,
+            // A server only logs or counts these.
+            Notice::Error(_)
+            | Notice::Unreadable
+            | Notice::Corrupt(_)
+            | Notice::Restored(..)
+            | Notice::CorruptWaiting(_)
+            | Notice::Recovering(_)
+            | Notice::AsyncWritesGivenUp(_)
+            | Notice::Repaired(_)
+            | Notice::RepairRead(_)
+            | Notice::Replicated(_)
+            | Notice::Hints(_)
+            | Notice::Delivered { .. }
+            | Notice::Forwarded { .. }
+            | Notice::Copied(_)
+            | Notice::Rebuilding(_)
+            | Notice::SourceCorrupt(..)
+            | Notice::UndrainedRecord(_)
+            | Notice::UndrainedRange(..)
+            | Notice::BucketRemoved(_)
+            | Notice::Erased(_)
+            | Notice::Limits
+            | Notice::Usage(..)
+            | Notice::Evicted(..) => {}
         }
     }
 

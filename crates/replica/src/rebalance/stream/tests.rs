@@ -143,19 +143,19 @@ impl Cluster {
         read.answers.into_iter().next().unwrap()
     }
 
-    fn report(&self, app_call: &PageRequest) -> ReadAnswers {
-        let (replica, store) = &self.servers[app_call.source.0 as usize - 1];
-        let asked = [(self.view.epoch, &app_call.asked)];
-        let fingerprints = &self.fingerprints[app_call.source.0 as usize - 1];
+    fn report(&self, request: &PageRequest) -> ReadAnswers {
+        let (replica, store) = &self.servers[request.source.0 as usize - 1];
+        let asked = [(self.view.epoch, &request.asked)];
+        let fingerprints = &self.fingerprints[request.source.0 as usize - 1];
         let context = RequestContext {
-            marks: &self.marks[app_call.source.0 as usize - 1],
+            marks: &self.marks[request.source.0 as usize - 1],
             ..self.context()
         };
         replica.copy(store, context, fingerprints, asked)
     }
 
-    fn ask(&self, app_call: &PageRequest) -> Answer {
-        let answers = self.report(app_call).answers;
+    fn ask(&self, request: &PageRequest) -> Answer {
+        let answers = self.report(request).answers;
         answers.into_iter().next().unwrap()
     }
 
@@ -169,16 +169,16 @@ impl Cluster {
     }
 
     /// Fetches and applies one page. Returns the number of entries received.
-    fn take(&self, copier: &mut Streamer, server: usize, app_call: &PageRequest) -> usize {
-        let Answer::Copied(page) = self.ask(app_call) else {
-            copier.handle_failure(app_call);
+    fn take(&self, copier: &mut Streamer, server: usize, request: &PageRequest) -> usize {
+        let Answer::Copied(page) = self.ask(request) else {
+            copier.handle_failure(request);
             return 0;
         };
         let count = page.entries.len();
-        let tasks = copier.handle_answer(app_call, page);
+        let tasks = copier.handle_answer(request, page);
         let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
         let answers = self.decide(server, &mutations);
-        copier.handle_done(app_call, &tasks, &answers);
+        copier.handle_done(request, &tasks, &answers);
         count
     }
 
@@ -186,8 +186,8 @@ impl Cluster {
     fn copy(&self, copier: &mut Streamer, server: usize) -> usize {
         copier.follow(&self.view, NodeId(server as u64));
         let mut count = 0;
-        while let Some(app_call) = self.next(copier, server, NOW_MS) {
-            count += self.take(copier, server, &app_call);
+        while let Some(request) = self.next(copier, server, NOW_MS) {
+            count += self.take(copier, server, &request);
         }
         count
     }
@@ -266,7 +266,7 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
     copier.follow(&cluster.view, NodeId(4));
     let mut failures = 0;
     for now_ms in (NOW_MS..).step_by(1_000).take(10) {
-        let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
+        let Some(request) = cluster.next(&mut copier, 4, now_ms) else {
             break;
         };
         assert_eq!(cluster.next(&mut copier, 4, now_ms), None, "one at a time");
@@ -274,12 +274,12 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
             !cluster.done(&copier, 4) || failures >= 2,
             "finished while node 2 may still answer"
         );
-        if app_call.source == NodeId(2) {
-            copier.handle_failure(&app_call)
+        if request.source == NodeId(2) {
+            copier.handle_failure(&request)
         } else {
-            _ = cluster.take(&mut copier, 4, &app_call);
+            _ = cluster.take(&mut copier, 4, &request);
         }
-        failures += u32::from(app_call.source == NodeId(2));
+        failures += u32::from(request.source == NodeId(2));
     }
     assert!(failures > 2, "node 2 was not retried");
     // `narrow` has replicas 1 and 2, so a majority needs both.
@@ -338,15 +338,15 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
         copier.follow(&cluster.view, NodeId(4));
         let mut asked = BTreeSet::new();
         for now_ms in (NOW_MS..).step_by(1_000).take(12) {
-            let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
+            let Some(request) = cluster.next(&mut copier, 4, now_ms) else {
                 break;
             };
-            if lost.contains(&app_call.source.0) {
-                copier.handle_failure(&app_call)
+            if lost.contains(&request.source.0) {
+                copier.handle_failure(&request)
             } else {
-                _ = cluster.take(&mut copier, 4, &app_call);
+                _ = cluster.take(&mut copier, 4, &request);
             }
-            asked.insert(app_call.source.0);
+            asked.insert(request.source.0);
         }
         assert_eq!(asked.len(), 3, "not every replica was asked");
         assert!(!cluster.done(&copier, 4), "down replicas may return");
@@ -423,14 +423,14 @@ fn corrupt_source_is_reported_only_when_it_blocks_the_move() {
         copier.follow(&cluster.view, NodeId(4));
         let mut news = 0;
         for now_ms in (NOW_MS..).step_by(1_000).take(12) {
-            let Some(app_call) = cluster.next(&mut copier, 4, now_ms) else {
+            let Some(request) = cluster.next(&mut copier, 4, now_ms) else {
                 break;
             };
-            match cluster.ask(&app_call) {
+            match cluster.ask(&request) {
                 Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt => {
-                    news += u32::from(copier.handle_corruption(&app_call));
+                    news += u32::from(copier.handle_corruption(&request));
                 }
-                _ => _ = cluster.take(&mut copier, 4, &app_call),
+                _ => _ = cluster.take(&mut copier, 4, &request),
             }
         }
         assert_eq!(news, 1, "the corruption should be reported once");
@@ -441,8 +441,8 @@ fn corrupt_source_is_reported_only_when_it_blocks_the_move() {
         let store = &cluster.servers[0].1;
         let mended = Change::Put(Family::Records, key, entry);
         store.write(vec![mended]).unwrap();
-        let app_call = cluster.next(&mut copier, 4, NOW_MS + 100_000).unwrap();
-        cluster.take(&mut copier, 4, &app_call);
+        let request = cluster.next(&mut copier, 4, NOW_MS + 100_000).unwrap();
+        cluster.take(&mut copier, 4, &request);
         assert!(copier.corrupt(&cluster.view, NodeId(4)).is_empty());
         assert!(cluster.done(&copier, 4));
     }
@@ -458,9 +458,9 @@ fn corrupt_source_is_retried_before_the_other_ranges_finish() {
     let first = copier.next(NodeId(4), &[], NOW_MS).unwrap();
     copier.handle_corruption(&first);
     let mut is_asked = |now_ms| {
-        let app_call = copier.next(NodeId(4), &[], now_ms).unwrap();
-        copier.put_off(&app_call, now_ms);
-        app_call == first
+        let request = copier.next(NodeId(4), &[], now_ms).unwrap();
+        copier.put_off(&request, now_ms);
+        request == first
     };
     assert!(!is_asked(NOW_MS + 1_000), "retried too early");
     assert!(is_asked(NOW_MS + 100_000));
@@ -474,8 +474,8 @@ fn pages_are_served_and_applied_only_under_the_same_preference_lists() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(page) = cluster.ask(&app_call) else {
+    let request = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&request) else {
         panic!("the source returned no page");
     };
     cluster.open(&[0, 3, 2]);
@@ -483,17 +483,17 @@ fn pages_are_served_and_applied_only_under_the_same_preference_lists() {
         Answer::Refused(refusal) => refusal.kind,
         other => panic!("{other:?}"),
     };
-    assert_eq!(refused(&cluster.ask(&app_call)), RefusalKind::StaleEpoch);
-    let tasks = copier.handle_answer(&app_call, page);
+    assert_eq!(refused(&cluster.ask(&request)), RefusalKind::StaleEpoch);
+    let tasks = copier.handle_answer(&request, page);
     let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
     let answers = cluster.decide(4, &mutations);
     assert_eq!(refused(&answers[0]), RefusalKind::StaleEpoch);
     let early = PageRequest {
         asked: StreamRange {
             since: cluster.view.epoch + 1,
-            ..app_call.asked.clone()
+            ..request.asked.clone()
         },
-        ..app_call
+        ..request
     };
     assert_eq!(refused(&cluster.ask(&early)), RefusalKind::Behind);
 }
@@ -508,8 +508,8 @@ fn streaming_resumes_after_a_restart_and_a_partition_split() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let first = cluster.take(&mut copier, 4, &app_call);
+    let request = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let first = cluster.take(&mut copier, 4, &request);
     assert!((2..40).contains(&first), "no partial page: {first}");
     let states = copier.states(&cluster.view, NodeId(4));
     let [state] = states[..] else {
@@ -558,8 +558,8 @@ fn progress_of_a_new_replica_is_that_of_its_first_source() {
     for (own, copied_ppm) in [(4, 1_000_000), (1, 500_000)] {
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(own as u64));
-        let app_call = cluster.next(&mut copier, own, NOW_MS).unwrap();
-        cluster.take(&mut copier, own, &app_call);
+        let request = cluster.next(&mut copier, own, NOW_MS).unwrap();
+        cluster.take(&mut copier, own, &request);
         let state = copier.states(&cluster.view, NodeId(own as u64))[0];
         assert_eq!((state.copied_ppm, state.over), (copied_ppm, false), "{own}");
     }
@@ -594,14 +594,14 @@ fn streamed_entry_with_a_wrong_key_hash_is_refused() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(mut page) = cluster.ask(&app_call) else {
+    let request = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(mut page) = cluster.ask(&request) else {
         panic!("the source returned no page");
     };
     let mut key = page.entries[0].key.to_vec();
     key[7] ^= 1;
     page.entries[0].key = key.into();
-    let tasks = copier.handle_answer(&app_call, page);
+    let tasks = copier.handle_answer(&request, page);
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let answers = cluster.decide(4, &mutations);
     let Answer::Refused(refusal) = &answers[0] else {
@@ -619,14 +619,14 @@ fn page_with_a_refused_entry_is_not_recorded_as_streamed() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    while let Some(app_call) = cluster.next(&mut copier, 4, NOW_MS) {
-        let Answer::Copied(mut page) = cluster.ask(&app_call) else {
+    while let Some(request) = cluster.next(&mut copier, 4, NOW_MS) {
+        let Answer::Copied(mut page) = cluster.ask(&request) else {
             panic!("the source returned no page");
         };
         assert_eq!(page.reached, None, "expected the last page");
         assert_eq!(page.entries.len(), 2);
         page.entries[0].entry = corrupt(&page.entries[0].entry);
-        let tasks = copier.handle_answer(&app_call, page);
+        let tasks = copier.handle_answer(&request, page);
         // Tasks of another page, before and after these in the same batch, have no effect.
         let sound = Mutation::Task(Task::Note {
             key: Bytes::from_static(b"another"),
@@ -641,7 +641,7 @@ fn page_with_a_refused_entry_is_not_recorded_as_streamed() {
             .chain([sound])
             .collect();
         let answers = cluster.decide(4, &mutations);
-        copier.handle_done(&app_call, &tasks, &answers[1..=tasks.len()]);
+        copier.handle_done(&request, &tasks, &answers[1..=tasks.len()]);
         assert!(!cluster.done(&copier, 4));
     }
     let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
@@ -675,11 +675,11 @@ fn full_disk_refuses_streamed_entries() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
-    let Answer::Copied(page) = cluster.ask(&app_call) else {
+    let request = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&request) else {
         panic!("no page")
     };
-    let tasks = copier.handle_answer(&app_call, page);
+    let tasks = copier.handle_answer(&request, page);
     let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
     let (replica, store) = &cluster.servers[3];
     let context = RequestContext {

@@ -212,11 +212,11 @@ fn source_reports_corruption_that_it_finds_while_serving_a_page() {
         cluster.open(&[0, 1, 3]);
         let mut copier = Streamer::default();
         copier.follow(&cluster.view, NodeId(asks as u64));
-        let app_call = cluster.next(&mut copier, asks, NOW_MS).unwrap();
-        let store = &cluster.servers[app_call.source.0 as usize - 1].1;
+        let request = cluster.next(&mut copier, asks, NOW_MS).unwrap();
+        let store = &cluster.servers[request.source.0 as usize - 1].1;
         let key = store.entries(Family::Records).remove(0).0;
         store.corrupt(family, &key, |bytes| *bytes.last_mut().unwrap() ^= 1);
-        let reported = cluster.report(&app_call);
+        let reported = cluster.report(&request);
         assert!(
             reported.answers.iter().all(is_corruption),
             "{:?}",

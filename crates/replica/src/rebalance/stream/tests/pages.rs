@@ -45,13 +45,13 @@ fn page_of_large_values_scans_few_entries_that_it_does_not_return() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(4));
-    let app_call = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let request = cluster.next(&mut copier, 4, NOW_MS).unwrap();
     let between = Between {
         view: &cluster.view,
         source: NodeId(1),
         target: NodeId(4),
     };
-    let mut asked = app_call.asked;
+    let mut asked = request.asked;
     let mut reported = 0;
     let mut pages = 0;
     loop {
@@ -91,14 +91,14 @@ fn node_with_an_unreadable_range_requests_it_without_a_digest() {
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     copier.follow(&cluster.view, NodeId(1));
-    let mut app_call = copier.next(NodeId(1), &[], NOW_MS).unwrap();
+    let mut request = copier.next(NodeId(1), &[], NOW_MS).unwrap();
     let store = &cluster.servers[0].1;
     // No storage key is that short.
-    let key = Bytes::copy_from_slice(&app_call.asked.from.0.to_be_bytes());
+    let key = Bytes::copy_from_slice(&request.asked.from.0.to_be_bytes());
     let corruption = Change::Put(Family::Records, key, Bytes::new());
     store.write(vec![corruption]).unwrap();
-    app_call
+    request
         .compare(store, &Fingerprints::default(), &cluster.view)
         .unwrap();
-    assert_eq!(app_call.asked.digest, None);
+    assert_eq!(request.asked.digest, None);
 }

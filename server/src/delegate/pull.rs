@@ -2,8 +2,8 @@
 //! and merges their records into its own.
 
 use super::unreachable;
-use crate::background::request::ask_one;
 use crate::clock;
+use crate::peers::request::ask_one;
 use crate::state::State;
 use annulet_coordinator::read::pull::{question, repair};
 use annulet_protocol::codec;

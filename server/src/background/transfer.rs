@@ -1,19 +1,17 @@
-//! Sends a background task's operations to another node, or runs them on this one.
+//! Bulk transfers of the workers, and their limit between regions.
 
 use crate::clock;
-use crate::peers::link::Reuse;
-use crate::pipeline::Failed;
+use crate::peers::request::{PATH, answer_locally, answers, request};
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, Operation, Request};
+use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::view::View;
 use annulet_replica::transfer::{PIECE_BYTES, RateLimit};
 use annulet_replica::workers::Lane;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-const PATH: &str = "/v1/ops";
 /// A proxy acknowledges bytes before it has passed them on. It is given time for this many of a
 /// request, at this many bytes a second.
 const PROXY_BYTES_MAX: usize = 4 << 20;
@@ -38,7 +36,7 @@ pub(super) async fn transfer(
     let (stall, answer_bytes_max) = limits;
     let view = &state.view();
     if operations.is_empty() || replica == state.node {
-        return answer(state, view.ordinal(), operations, stall).await;
+        return answer_locally(state, view.ordinal(), operations, stall).await;
     }
     let mut request = request(view, replica, view.ordinal(), operations, stall);
     request.bulk = lane == Lane::Transfer;
@@ -69,88 +67,10 @@ pub(super) async fn transfer(
     answers(&body, replica, count)
 }
 
-/// Sends one operation, whose replicas were chosen in this epoch.
-pub(super) async fn ask_one(
-    state: &State,
-    replica: NodeId,
-    epoch: u64,
-    operation: Operation,
-    limits: (Duration, usize),
-) -> Result<Answer, String> {
-    let mut answers = ask_under(state, replica, epoch, vec![operation], limits).await?;
-    answers.pop().ok_or_else(|| "no answer".into())
-}
-
-/// Sends operations whose replicas were chosen in this epoch. Unlike a transfer, it must end within
-/// the time in `limits`.
-pub(super) async fn ask_under(
-    state: &State,
-    replica: NodeId,
-    epoch: u64,
-    operations: Vec<Operation>,
-    limits: (Duration, usize),
-) -> Result<Vec<Answer>, String> {
-    if operations.is_empty() || replica == state.node {
-        return answer(state, epoch, operations, limits.0).await;
-    }
-    let view = &state.view();
-    let count = operations.len();
-    let message = codec::encode(&request(view, replica, epoch, operations, limits.0));
-    let links = &state.links;
-    let body = links.post(view, replica, (PATH, message), limits, Reuse::Brief);
-    answers(&body.await?, replica, count)
-}
-
-fn request(
-    view: &View,
-    to: NodeId,
-    epoch: u64,
-    operations: Vec<Operation>,
-    budget: Duration,
-) -> Request {
-    Request {
-        cluster: view.cluster,
-        epoch,
-        budget_ms: budget.as_millis() as u32,
-        bulk: false,
-        to: Some(to),
-        operations,
-    }
-}
-
-fn answers(body: &bytes::Bytes, replica: NodeId, count: usize) -> Result<Vec<Answer>, String> {
-    let reply = codec::decode_reply(body).map_err(|error| error.to_string())?;
-    if reply.node != replica || reply.results.len() != count {
-        return Err(format!("unexpected reply from node {}", reply.node));
-    }
-    Ok(reply.results)
-}
-
 fn is_far(view: &View, own: NodeId, other: NodeId) -> bool {
     let region = |node| view.member(node).map(|member| &member.region);
     let regions = region(own).zip(region(other));
     regions.is_some_and(|(own, other)| own != other)
-}
-
-/// Runs the operations locally, because this node may be unable to reach its own advertised
-/// address.
-async fn answer(
-    state: &State,
-    epoch: u64,
-    operations: Vec<Operation>,
-    time: Duration,
-) -> Result<Vec<Answer>, String> {
-    if operations.is_empty() {
-        return Ok(Vec::new());
-    }
-    let now = clock::now();
-    let answered = state
-        .pipeline
-        .answer(epoch, None, operations, now, now + time);
-    match answered.await {
-        Ok(answered) => Ok(answered.answers),
-        Err(Failed) => Err("the store failed".into()),
-    }
 }
 
 impl WanLimit {

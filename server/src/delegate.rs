@@ -2,7 +2,7 @@
 //! a strong read. See [`annulet_protocol::delegate`].
 
 mod pull;
-pub(super) mod settle;
+pub(crate) mod settle;
 
 use crate::clock;
 use crate::state::State;
@@ -67,7 +67,7 @@ pub(crate) async fn answer(
 }
 
 async fn run(state: &Arc<State>, epoch: u64, operation: Operation, deadline: Instant) -> Answer {
-    let permit = timeout_at(deadline.into(), state.background.delegate.permits.acquire()).await;
+    let permit = timeout_at(deadline.into(), state.delegate.permits.acquire()).await;
     let Ok(Ok(_permit)) = permit else {
         let why = "too many repairs for read-only clients are running";
         return Answer::Refused(Refusal::new(RefusalKind::Overloaded, why));

@@ -2,8 +2,8 @@
 //! refusals, and makes requests wait for the [`brake`].
 
 use crate::clock;
+use crate::metrics::Metrics;
 use crate::metrics::buckets::{BucketMetrics, Series};
-use crate::state::State;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::record::Record;
@@ -26,9 +26,9 @@ use tokio::time::timeout_at;
 pub(crate) struct Meters {
     buckets: ArcSwap<BTreeMap<u32, Arc<Meter>>>,
     /// Wakes eviction after a change of the demand.
-    pub(super) demanded: Notify,
+    pub(crate) demanded: Notify,
     /// Wakes the requests that the brake holds.
-    pub(super) eased: Notify,
+    pub(crate) eased: Notify,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct Demand {
 
 impl Meters {
     /// Replaces the meters for a new view.
-    pub(super) fn follow(&self, view: &View, metrics: &BucketMetrics) {
+    pub(crate) fn follow(&self, view: &View, metrics: &BucketMetrics) {
         let old = self.buckets.load();
         let mut new = BTreeMap::new();
         for (number, meter) in old.iter() {
@@ -75,7 +75,7 @@ impl Meters {
     }
 
     /// Publishes a measurement.
-    pub(super) fn publish(&self, bucket: u32, usage: Usage, is_expiry_delayed: bool) {
+    pub(crate) fn publish(&self, bucket: u32, usage: Usage, is_expiry_delayed: bool) {
         if let Some(meter) = self.buckets.load().get(&bucket) {
             meter.series.set_usage(usage);
             meter.series.evicting.set(meter.limit.evict.into());
@@ -83,7 +83,7 @@ impl Meters {
         }
     }
 
-    pub(super) fn count_evictions(&self, bucket: u32, count: u64) {
+    pub(crate) fn count_evictions(&self, bucket: u32, count: u64) {
         if let Some(meter) = self.buckets.load().get(&bucket) {
             meter.series.evictions.inc_by(count);
         }
@@ -143,7 +143,8 @@ impl Meters {
     /// Waits until the brake admits a client's request, for a part of its budget at most.
     pub(crate) async fn await_credit(
         &self,
-        state: &State,
+        workers: &Shared,
+        metrics: &Metrics,
         operations: &[Operation],
         budget: Duration,
     ) {
@@ -151,11 +152,11 @@ impl Meters {
         let deadline = clock::now() + Duration::from_millis(wait_ms);
         loop {
             let eased = self.eased.notified();
-            let Some(hold) = state.workers().admit(operations) else {
+            let Some(hold) = workers.admit(operations) else {
                 return;
             };
             let delay = match hold {
-                Hold::Purge => Some(state.metrics.repair.write_delay.clone()),
+                Hold::Purge => Some(metrics.repair.write_delay.clone()),
                 Hold::Eviction(bucket) => {
                     self.demanded.notify_one();
                     let meters = self.buckets.load();

@@ -2,7 +2,7 @@
 //! client, and to replace expired values by tombstones.
 
 use super::unreachable;
-use crate::background::request::ask_under;
+use crate::peers::request::ask_under;
 use crate::state::State;
 use crate::{clock, random};
 use annulet_coordinator::client::{Call, Core, Home, Now};
@@ -48,7 +48,7 @@ pub(super) async fn run(
     }
     let reader = Reader {
         state,
-        core: &state.background.delegate.core,
+        core: &state.delegate.core,
         wall_ms: |state| state.pipeline.clock().now_ms(),
     };
     let left = deadline.saturating_duration_since(clock::now());
@@ -62,7 +62,7 @@ pub(super) async fn run(
 /// tombstones. The next pass of the sweep retries after a failure.
 ///
 /// This replica may have missed a renewal. The read finds it, and judges it by safe time.
-pub(in crate::background) async fn expire(state: &Arc<State>, keys: &[Bytes]) {
+pub(crate) async fn expire(state: &Arc<State>, keys: &[Bytes]) {
     for keys in keys.chunks(EXPIRED_AT_ONCE) {
         let reader = Reader {
             state,
@@ -150,7 +150,7 @@ impl Reader<'_> {
             }
             let wake_ms = reads.values().filter_map(Coordinator::next_wake_ms).min();
             let wake = Duration::from_millis(wake_ms.ok_or_else(ended_early)?);
-            let wake = self.state.background.delegate.started + wake;
+            let wake = self.state.delegate.started + wake;
             tokio::select! {
                 Some(Ok(responses)) = sent.join_next() => self.with_core(|core, now| {
                     for (at, from, response) in responses {
@@ -206,7 +206,7 @@ impl Reader<'_> {
         };
         core.install(state.view());
         let now = Now::new(
-            clock::since(state.background.delegate.started).as_millis() as u64,
+            clock::since(state.delegate.started).as_millis() as u64,
             (self.wall_ms)(state),
         );
         Ok(step(core, now))
