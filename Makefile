@@ -77,7 +77,7 @@ run_tier = scripts/totals.sh $(1) $(MAKE) --no-print-directory --keep-going stag
 .PHONY: test test-rest stages
 test: ## The first tier: unit tests, conformance on real nodes, released data and a few seeds
 	+@$(call run_tier,$(if $(filter file,$(origin TIER)),first,$(TIER)))
-test-rest: ## The other tests that every change must pass
+test-rest: ## The other tests that every change must pass; tests/README.md lists each suite
 	+@$(call run_tier,rest)
 stages: setup test-unit $(call by_part,,$(LARGE_STAGES),$(LARGE_STAGES)) waiting-stages
 
@@ -122,7 +122,7 @@ NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) $(TEST_TARG
 # ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
 SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster
-test-unit: setup-rust built ## Unit and integration tests of the crates, and the repository checks
+test-unit: setup-rust built
 	$(STAGE) $@ $(NEXTEST) \
 	    -E 'not ($(SIMULATOR) | $(CLUSTER)) $(PART) $(SELECTED)'
 # The first tier has the suites that run three seeds each, and leaves out replays, searches for faults
@@ -130,7 +130,7 @@ test-unit: setup-rust built ## Unit and integration tests of the crates, and the
 FEW_SEEDS := (kind(lib) | test(/_every_(promise|guarantee)$$|_lose_nothing$$|::replicas_converge/))
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
-test-simulator: setup-rust built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
+test-simulator: setup-rust built
 ifeq ($(TIER),long)
 	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long --run-ignored all \
 	    -p annulet-simulator -E 'all() $(SELECTED)'
@@ -144,7 +144,7 @@ else
 endif
 # A user namespace has no network, so `fetch` downloads what nextest reads.
 # These tests mostly wait for timeouts and rebalances, so two of them share a core.
-test-cluster: setup-rust built fetch ## Real server processes
+test-cluster: setup-rust built fetch
 	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
 	    --test-threads $$((2 * $$(getconf _NPROCESSORS_ONLN))) -E '$(CLUSTER) $(PART) $(SELECTED)'
 
@@ -160,18 +160,18 @@ node-module: setup-node programs
 # $(call pytest_part,DIRECTORY,FILE) gives FILE to the first tier, and the other files to the rest.
 pytest_part = $(call by_part,$(1)/$(2),$(1) --ignore $(1)/$(2),$(1))
 .PHONY: test-python
-test-python: python-module ## The Python package, against real servers
+test-python: python-module
 	$(STAGE) $@ $(FIXTURE) scripts/python.sh run pytest \
 	    $(call pytest_part,bindings/python,tests/test_conformance.py)
 
 .PHONY: test-adapters-python
-test-adapters-python: python-module ## Upstream suites of the Python adapters, Gunicorn and Celery
+test-adapters-python: python-module
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python-adapters.sh
 
 NODE_TESTS := $(patsubst bindings/node/%,%,$(wildcard bindings/node/test/*.test.mjs))
 NODE_FIRST := test/conformance.test.mjs
 .PHONY: test-node
-test-node: node-module ## The Node package, against real servers
+test-node: node-module
 ifneq ($(TIER),first)
 	$(STAGE) $@-types scripts/node.sh run tsc
 endif
@@ -179,56 +179,56 @@ endif
 	    $(call by_part,$(NODE_FIRST),$(filter-out $(NODE_FIRST),$(NODE_TESTS)),$(NODE_TESTS))
 
 .PHONY: test-adapters-node
-test-adapters-node: node-module ## The Keyv and Express stores, with frameworks installed from npm
+test-adapters-node: node-module
 	$(STAGE) $@-types scripts/node.sh adapters tsc
 	$(STAGE) $@ $(FIXTURE) scripts/node.sh adapters npm test
 
 .PHONY: test-sessions
-test-sessions: python-module node-module ## One list of session scenarios, in every web framework
+test-sessions: python-module node-module
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/sessions
 
 .PHONY: test-compat
-test-compat: python-module node-module ## Compatibility with released data, names and programs
+test-compat: python-module node-module
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest \
 	    $(call pytest_part,tests/compat,test_stored_data.py) $(call by_tier,-m 'not long',)
 
 .PHONY: test-regions
-test-regions: setup-rust python-module ## Regions over thin, lossy and cut links, as root
+test-regions: setup-rust python-module
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest -rs tests/regions
 
 .PHONY: test-bench
-test-bench: setup-python ## The calculations and reports of the benchmark runner
+test-bench: setup-python
 	$(STAGE) $@ scripts/python.sh run pytest -rs tests/benchmarks
 
 .PHONY: test-semver
-test-semver: setup-build ## The Rust API against those of the releases
+test-semver: setup-build
 	$(STAGE) $@ scripts/semver.sh
 
 .PHONY: test-openapi
-test-openapi: setup-python programs ## The gateway against its OpenAPI document, with schemathesis
+test-openapi: setup-python programs
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
 .PHONY: test-redis
-test-redis: setup programs ## The gateway's Redis protocol, with real clients and beside Valkey
+test-redis: setup programs
 	$(STAGE) $@-lint scripts/redis.sh lint
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/redis.sh test
 
 PACKAGE_TESTS := tests/deploy/packages
 .PHONY: test-deploy
-test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S3, with real tools
+test-deploy: python-module
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/deploy \
 	    --ignore $(PACKAGE_TESTS) --ignore tests/deploy/kubernetes
 
 .PHONY: test-kubernetes
-test-kubernetes: python-module ## The Helm chart on a real one-node Kubernetes, as root
+test-kubernetes: python-module
 	ANNULET_BIN=$(BUILT)/annulet PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@ scripts/kubernetes.sh \
 	    scripts/python.sh run pytest tests/deploy/kubernetes
 
 # The same packages as `make packages`, around the binaries of the tests.
 .PHONY: test-packages
 test-packages: export ANNULET_DIST := $(BUILT)/packages
-test-packages: setup programs ## The packages, installs from git, and a new user's walk-through
+test-packages: setup programs
 	PACKAGE_PROFILE=$(PROFILE) PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@-build scripts/packages.sh
 	$(STAGE) $@ scripts/python.sh run pytest $(PACKAGE_TESTS)
 
@@ -241,7 +241,7 @@ SERVER := -p annulet-cli --no-default-features
 EMULATED := arm64-python arm64-node musl-node windows-python windows-node
 PLATFORMS := test-platforms-check test-platforms-build $(addprefix test-platforms-,$(EMULATED))
 .PHONY: test-platforms $(PLATFORMS)
-test-platforms: $(PLATFORMS) ## Other platforms: type checks, and conformance under emulation, as root
+test-platforms: $(PLATFORMS)
 test-platforms-check: setup-python rocksdb
 	$(STAGE) $@-linux scripts/cross.sh check aarch64-unknown-linux-gnu $(SERVER)
 	$(STAGE) $@-macos scripts/cross.sh check aarch64-apple-darwin --target x86_64-apple-darwin \
@@ -260,7 +260,7 @@ $(addprefix test-platforms-,$(EMULATED)): test-platforms-%: setup-python program
 	    python tests/platforms/run.py $(or $(CROSS_PACKAGES),$(BUILT)/cross-packages) $(subst -, ,$*)
 
 .PHONY: test-swift
-test-swift: programs ## The Swift package, against real servers
+test-swift: programs
 	$(STAGE) $@-generated scripts/swift.sh check $(PROFILE)
 	$(STAGE) $@-build scripts/swift.sh install $(PROFILE)
 	SWIFT_PACKAGE=examples/swift/sessions $(STAGE) $@-example scripts/swift.sh build
@@ -269,7 +269,7 @@ test-swift: programs ## The Swift package, against real servers
 	@scripts/swift-changed.sh passed
 
 .PHONY: test-doc
-test-doc: programs ## Examples in the documentation of the crates, the client's against real servers
+test-doc: programs
 	$(STAGE) $@ $(FIXTURE) cargo test --profile $(PROFILE) $(EVERYTHING) --doc
 
 # What the fuzzer finds stays in target/ until `fuzz-merge` is asked for.
@@ -388,10 +388,8 @@ else
 export ROCKSDB_STATIC := 1
 endif
 
-##@ Help
-
 .PHONY: help
-help: ## List the commands
+help:
 	@awk 'BEGIN { FS = ":.*## " } \
 	    /^##@/ { printf "\n%s\n", substr($$0, 5) } \
 	    /^[a-z-]+:.*## / { if (!seen[$$1]++) printf "  make %-22s %s\n", $$1, $$2 }' \

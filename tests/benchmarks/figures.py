@@ -24,11 +24,9 @@ class Figure:
 Case = Callable[[Build, float], Iterator[Figure]]
 
 
-def run_cases(
-    cases: dict[str, Case], description: str | None, optional: Collection[str] = ()
-) -> int:
+def run_cases(cases: dict[str, Case], description: str | None) -> int:
     """Runs the cases that the command line names. Returns 1 after a wrong result."""
-    options = parse_cases(case_parser(cases, description, optional), cases)
+    options = parse_cases(case_parser(cases, description), cases)
     is_wrong = False
     for name in options.cases:
         print(name)
@@ -36,13 +34,10 @@ def run_cases(
     return int(is_wrong)
 
 
-def case_parser(
-    cases: Collection[str], description: str | None, optional: Collection[str] = ()
-) -> argparse.ArgumentParser:
-    usual = [name for name in cases if name not in optional]
-    meaning = f"of {', '.join(cases)}; by default {' except '.join(['all', *optional])}"
+def case_parser(cases: Collection[str], description: str | None) -> argparse.ArgumentParser:
+    meaning = f"of {', '.join(cases)}; by default all"
     parser = argparse.ArgumentParser(description=description)
-    parser.add_argument("cases", nargs="*", default=usual, help=meaning)
+    parser.add_argument("cases", nargs="*", default=list(cases), help=meaning)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the size of each case")
     return parser
 

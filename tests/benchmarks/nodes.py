@@ -55,32 +55,14 @@ class Nodes(Cluster):
         found = re.findall(r"(?m)^annulet_(\w+) (\S+)$", body.decode())
         return {name: float(value) for name, value in found}
 
-    def bucket_metrics(self, node: int, bucket: str) -> dict[str, float]:
-        """The metrics of one bucket, by name without the `annulet_bucket_` prefix."""
-        text = self.request(node, "GET", "/metrics")[2].decode()
-        found = re.findall(rf'(?m)^annulet_bucket_(\w+){{bucket="{bucket}"}} (\S+)$', text)
-        return {name: float(value) for name, value in found}
-
     def total(self, metric: str) -> float:
         return sum(self.metrics(node)[metric] for node in self.all())
-
-    def cpu_seconds(self) -> float:
-        """The CPU time of the running nodes."""
-        ticks = 0
-        for process in self._processes.values():
-            fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-            ticks += int(fields[11]) + int(fields[12])
-        return ticks / os.sysconf("SC_CLK_TCK")
 
     def anonymous_bytes(self, node: int) -> int:
         """A node's resident memory, without its executable and other mapped files."""
         status = Path(f"/proc/{self._processes[node].pid}/status").read_text()
         (kib,) = re.findall(r"RssAnon:\s*(\d+) kB", status)
         return int(kib) << 10
-
-    def restart(self) -> None:
-        self.stop(*self.all())
-        self.start(*self.all())
 
 
 @contextmanager

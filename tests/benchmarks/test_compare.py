@@ -12,9 +12,9 @@ from xml.etree import ElementTree
 import pytest
 
 from compare import chart, counters, tables
-from compare.bindings import memory_report, speed_report
 from compare.comparisons import every_comparison, outcomes
 from compare.cpu import Usage, interpolate
+from compare.leaks import memory_report
 from compare.options import PEERS, SUITES, Settings, parse
 from compare.peers import parse_benchmark_csv
 from compare.probe import connection_counts, fastest
@@ -178,13 +178,7 @@ def test_system_calls_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         assert 1000 <= count() < 1500
 
 
-def test_bindings_are_compared_by_time_for_one_caller() -> None:
-    rates = {"swift annulet get, one caller": 50, "rust get, one caller": 100}
-    text = speed_report([{"cell": name, "rate": rate, "cpu_us": 1} for name, rate in rates.items()])
-    assert "| 2.00 | 2.00 to 2.00 | at most 1.5: missed |" in text
-
-
 def test_growing_memory_fails_only_a_long_run() -> None:
-    growing = [{"cell": "node memory", "resident_mb": [99, *range(50, 68, 2)]}]
+    growing = {"node": [99.0, *range(50, 68, 2)]}
     assert memory_report(growing, 2_000_000)[1]
     assert not memory_report(growing, 200_000)[1]

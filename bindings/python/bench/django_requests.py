@@ -1,6 +1,6 @@
 """Measures whole Django requests under Gunicorn, on Annulet and on Django's own Redis backend.
 
-Each request reads a session and two cached values. `make bench-requests` runs this.
+Each request reads a session and two cached values. `make bench CASES=requests` runs this.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import json
 import os
 import re
 import socket
+import statistics
 import subprocess
 import sys
 import time
@@ -20,7 +21,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from django_cache import REDIS_SERVERS, print_table, redis_server, software
+from django_peers import REDIS_SERVERS, redis_server, software
 from harness import Build
 from nodes import cluster
 
@@ -93,6 +94,13 @@ def measure(ports: dict[str, int], rounds: int, seconds: float) -> None:
     print(f"Requests per second, median (range); {WORKERS} workers; {os.cpu_count()} cores.")
     print(software(), end="\n\n")
     print_table([f"{page}, {browsers} at once" for page, browsers in CELLS], rates)
+
+
+def print_table(titles: list[str], rates: dict[str, list[list[float]]]) -> None:
+    print("| backend |", " | ".join(titles), "|\n" + "|---" * (len(titles) + 1) + "|")
+    for alias, cells in rates.items():
+        shown = (f"{statistics.median(c):,.0f} ({min(c):,.0f}-{max(c):,.0f})" for c in cells)
+        print("|", alias, "|", " | ".join(shown), "|")
 
 
 def main() -> None:

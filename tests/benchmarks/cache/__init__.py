@@ -1,1 +1,1 @@
-"""The benchmark of eviction, the near cache, watches and compression: `make bench-cache`."""
+"""The benchmark of the hit ratio, the near cache, watches and compression."""

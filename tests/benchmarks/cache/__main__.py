@@ -1,4 +1,4 @@
-"""Measures eviction, the near cache, watches and compression against targets.
+"""Measures the hit ratio, the near cache, watches and compression against targets.
 
 Fails only on a wrong result. ANNULET_BIN names the binary. See tests/benchmarks/README.md.
 """
@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from functools import partial
 
-from cache import clients, compression, eviction, hit_ratio
+from cache import clients, compression, hit_ratio
 from compare.processes import run_main
 from figures import Case, run_cases
 
 CASES: dict[str, Case] = {
-    "evict-small": partial(eviction.measure, value_bytes=1 << 10),
-    "evict-large": partial(eviction.measure, value_bytes=16 << 10),
     "hit-ratio": hit_ratio.measure,
     "near-cache": clients.near_cache,
     "watch-latency": clients.watch_latency,
@@ -23,4 +21,4 @@ CASES: dict[str, Case] = {
 }
 
 if __name__ == "__main__":
-    run_main(partial(run_cases, CASES, __doc__, optional={"evict-large"}))
+    run_main(partial(run_cases, CASES, __doc__))

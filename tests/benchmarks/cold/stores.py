@@ -74,7 +74,7 @@ class ColdKvrocks(Kvrocks):
     def __init__(self, data: DataSet, build: Build, disks: Disks, stack: ExitStack) -> None:
         program, client = find_program("kvrocks"), build.binary.with_name("annulet-bench-peers")
         if not program or not client.exists():
-            raise BenchError(f"Kvrocks or {client} is missing: run `make bench-setup bench-cold`")
+            raise BenchError(f"Kvrocks or {client} is missing: run `make bench-setup`")
         print(f"  Kvrocks {version_of(program)}")
         self.disks = disks
         certs = make_certificates(build, disks.root)

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from compare import chart, machine, tables
 from compare.blocking import client_versions
-from compare.copying import run_copy
 from compare.options import Settings, parse, target_directory
 from compare.peers import KINDS, PeerClient, find_program, make_certificates, version_of
 from compare.processes import BenchError, progress, run, run_main
@@ -57,10 +56,7 @@ def measure(
         for suite in settings.suites:
             if not (chosen := [row for row in rows if row.data.suite == suite]):
                 continue
-            if suite == "copy":
-                run_copy(chosen, programs.build, work, results)
-            else:
-                run_suite(chosen, programs, certs, results)
+            run_suite(chosen, programs, certs, results)
             # A failure in a later suite must not lose these samples.
             results.save(path)
         busy = max(busy, machine.busy_percent(BUSY_SECONDS))
@@ -118,7 +114,7 @@ def runnable(rows: list[Row], programs: Programs, results: Results) -> list[Row]
             skip(results, f"the Rust rows of {row.store}, because {reason}")
         elif row.store in programs.peers and client and not client.supports(row):
             skip(results, f"`{row.name}`, because this {client.path.name} is too old")
-        elif row.store in ("annulet", "cp", *programs.peers):
+        elif row.store in ("annulet", *programs.peers):
             kept.append(row)
     if not kept:
         raise BenchError("none of the selected rows can run")

@@ -8,7 +8,6 @@ from compare.options import Settings
 from compare.results import Results, Spread
 from compare.rows import (
     BLOCKING_PROCESSES,
-    COPIED_RECORDS,
     FEW_RECORDS,
     LARGE_VALUE_CALLERS,
     LIGHT_LOAD,
@@ -130,11 +129,11 @@ def _open_loops(callers: int) -> list[Comparison]:
 
 
 def _large_data(settings: Settings) -> list[Comparison]:
-    few, many, copied = (
+    few, many = (
         f"{scaled(records, settings):,} records"
-        for records in (FEW_RECORDS, MANY_RECORDS, COPIED_RECORDS)
+        for records in (FEW_RECORDS, MANY_RECORDS)
     )
-    found = [
+    return [
         Comparison(
             f"{workload} among {many} of 1 KiB, one node",
             f"the same among {few}",
@@ -143,11 +142,3 @@ def _large_data(settings: Settings) -> list[Comparison]:
         )
         for workload in ("get", "put")
     ]
-    copy = Comparison(
-        f"time for a second node to copy {copied} of 1 KiB",
-        "`cp -r` and `sync`",
-        f"1 annulet copy {copied}",
-        f"1 cp copy {copied}",
-        figure="seconds",
-    )
-    return [*found, copy]

@@ -231,7 +231,7 @@ def require_program(store: str) -> Path:
 
 def main() -> int:
     parser = shared_parser(
-        "make bench-redis", "Measures the gateway's Redis protocol.", rounds=2, seconds=2
+        "make bench CASES=redis", "Measures the gateway's Redis protocol.", rounds=2, seconds=2
     )
     add(parser, "keys", integer(1000, 1 << 31), "100000", "number of keys")
     parser.add_argument(

@@ -14,7 +14,7 @@ from typing import Any
 from harness import ROOT
 
 PEERS = ("etcd", "valkey", "kvrocks")
-SUITES = ("blocking", "basic", "large-values", "large-data", "copy")
+SUITES = ("blocking", "basic", "large-values", "large-data")
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ def parse(arguments: list[str] | None = None) -> tuple[Settings, argparse.Namesp
     add(parser, "callers", integer(1, 65535), "256", "operations in flight")
     add(parser, "keys", integer(5, 1 << 31), "100000", "keys of the basic suite")
     add(parser, "value-size", integer(1, 1 << 20), "100", "bytes per value in the basic suite")
-    add(parser, "scale", _scale, "1", "factor for the sizes of the large-data and copy suites")
+    add(parser, "scale", _scale, "1", "factor for the sizes of the large-data suite")
     add(parser, "connections", _counts, "1 4 16 64 256", "connection counts to probe")
     add(parser, "stores", _peers, " ".join(PEERS), "peers to compare with", may_be_empty=True)
     add(parser, "suites", words(SUITES), " ".join(SUITES), "groups of rows to run")

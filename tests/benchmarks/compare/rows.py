@@ -21,7 +21,6 @@ LARGE_VALUE_KEYS = 100
 # Records of 1 KiB at a scale of 1.
 FEW_RECORDS = 500_000
 MANY_RECORDS = 5_000_000
-COPIED_RECORDS = 1_000_000
 LARGE_DATA_CACHE_BYTES = 256 * MIB
 
 
@@ -79,7 +78,7 @@ def select(settings: Settings) -> list[Row]:
         row
         for row in rows
         if row.data.suite in settings.suites
-        and row.store in ("annulet", "cp", *settings.stores)
+        and row.store in ("annulet", *settings.stores)
         and re.search(settings.rows, row.name)
     }
     chosen |= {row.peak for row in chosen if row.peak}
@@ -95,7 +94,7 @@ def every_row(settings: Settings) -> list[Row]:
         row = next(row for row in rows if row.name == f"{settings.callers} {peak}")
         rows.append(replace(row, operation=f"{row.operation} at half peak", peak=row))
     rows += _light_loads(basic, settings.callers)
-    rows += _large_values() + _large_data(settings) + _copy(settings)
+    rows += _large_values() + _large_data(settings)
     return list(dict.fromkeys(rows))
 
 
@@ -187,8 +186,3 @@ def _large_data(settings: Settings) -> list[Row]:
             operation = f"{workload} among {records:,} records"
             rows.append(Row(data, settings.callers, "annulet", operation))
     return rows
-
-
-def _copy(settings: Settings) -> list[Row]:
-    data = DataSet("copy", scaled(COPIED_RECORDS, settings), KIB, nodes=1)
-    return [Row(data, 1, store, f"copy {data.keys:,} records") for store in ("annulet", "cp")]

@@ -24,7 +24,7 @@ COST_COLUMNS = {
 }
 COMPARISON_COLUMNS = ("workload", "peer", "Annulet", "peer's figure", "ratio", "range")
 # The divisor and the unit of each figure that is compared.
-UNITS = {"rate": (1, "/s"), "p99_us": (1000, " ms"), "seconds": (1, " s")}
+UNITS = {"rate": (1, "/s"), "p99_us": (1000, " ms")}
 STORE_NAMES = {"annulet": "Annulet", "valkey": "Valkey", "kvrocks": "Kvrocks"}
 
 
@@ -93,7 +93,7 @@ def _row(row: Row, results: Results) -> list[str]:
     rate = results.spread(row.name, "rate")
     estimated = "≈" if any(sample.cpu_estimated for sample in samples) else ""
     return [
-        "" if row.data.suite == "copy" else str(row.callers),
+        str(row.callers),
         f"{row.store} {row.operation}" + (" **INVALID**" if results.problems(row.name) else ""),
         connections,
         number(rate.median) if rate else "",

@@ -1,5 +1,5 @@
 //! Contention benchmark: callers change one key of a `strong` bucket in a closed loop. Run with
-//! `make bench-contended`.
+//! `make bench CASES=contended`.
 //!
 //! The target is no timeouts, and 70% of one caller's rate.
 #![allow(clippy::unwrap_used)] // A benchmark aborts on any error.

@@ -1,5 +1,5 @@
 //! Overload benchmark: goodput when the offered load exceeds capacity. Run with
-//! `make bench-overload`.
+//! `make bench CASES=overload`.
 //!
 //! Three nodes share one core with busy threads, and the clients use the other cores, so that the
 //! nodes saturate before the clients do. The load is quorum puts of 1 KiB with a timeout of one
