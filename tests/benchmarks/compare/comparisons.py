@@ -130,8 +130,7 @@ def _open_loops(callers: int) -> list[Comparison]:
 
 def _large_data(settings: Settings) -> list[Comparison]:
     few, many = (
-        f"{scaled(records, settings):,} records"
-        for records in (FEW_RECORDS, MANY_RECORDS)
+        f"{scaled(records, settings):,} records" for records in (FEW_RECORDS, MANY_RECORDS)
     )
     return [
         Comparison(
