@@ -61,6 +61,8 @@ const FAILED_STOP: Duration = Duration::from_secs(1);
 const FINISH_MAX: Duration = Duration::from_secs(3);
 /// The time after that for closing the store and exiting.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
+/// The part of that time for the tasks that cannot be aborted, such as a worker's step.
+const RELEASE_MAX: Duration = Duration::from_secs(1);
 
 /// A node that has opened its data and is listening. [`Server::run`] makes it serve.
 pub struct Server {
@@ -236,8 +238,9 @@ impl Server {
         tasks.stop(failed).await;
         let ended = state.metadata.ended();
         let node = state.node;
-        let finished = close(state).await;
+        let finished = close(Arc::clone(&state)).await;
         directory.close(finished.is_none());
+        release(state).await;
         match ended {
             Some(Ended::Forked(why)) => return Err(ServerError::Forked(why)),
             Some(Ended::Refused(why)) => return Err(ServerError::Refused(why)),
@@ -346,6 +349,15 @@ async fn close(state: Arc<State>) -> Option<String> {
     cancelled
         .and(finished)
         .unwrap_or_else(|panic| Some(panic.to_string()))
+}
+
+/// Closes the store once no task uses it, so that this process can open it again.
+async fn release(state: Arc<State>) {
+    let deadline = clock::now() + RELEASE_MAX;
+    while Arc::strong_count(&state) > 1 && clock::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    drop(tokio::task::spawn_blocking(move || drop(state)).await);
 }
 
 /// Stops the pipeline, and flushes the store if it is healthy. Returns the store's failure, if any,

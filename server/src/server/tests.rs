@@ -239,3 +239,28 @@ async fn node_with_a_hung_disk_fails_readiness_checks_and_heartbeats() {
     eventually(async || status().await == 200).await;
     server.stop().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_store_is_closed_on_return_although_a_task_outlived_the_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = alone(directory.path(), &Authority::new());
+    let server = Server::bind(config.clone()).await.unwrap();
+    let state = Arc::clone(&server.state);
+    let held = Arc::downgrade(&state);
+    let node = Running::serve(server);
+    // Like a worker's step, it cannot be aborted. It ends after the clean stop is recorded.
+    let identity = config.data.join("identity.toml");
+    let running = std::fs::read(&identity).unwrap();
+    tokio::spawn(async move {
+        while std::fs::read(&identity).unwrap() == running {
+            tokio::task::yield_now().await;
+        }
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        drop(state);
+    });
+    node.stop().await.unwrap();
+    assert_eq!(held.strong_count(), 0);
+    Server::bind(config).await.map(drop).unwrap();
+}
