@@ -35,10 +35,7 @@ async fn each_change_and_refusal_is_logged_with_its_object_certificate_and_addre
             &format!("node maintenance {node} on"),
             ["maintenance on", &node],
         ),
-        (
-            &format!("node capacity {node} 2"),
-            ["capacity: Some(2)", &node],
-        ),
+        (&format!("node capacity {node} 2"), ["capacity=2", &node]),
         (&format!("node compact {node}"), ["node compact", &node]),
         ("cert revoke certs/former.pem", ["cert revoke", "former"]),
     ] {
