@@ -1,12 +1,13 @@
 //! The migration from disk format 1, and the removal of a deleted bucket, on real nodes.
 
+use crate::torn::until_says;
 use annulet::Level;
 use annulet_replica::storage::{Family, Span, Store};
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::disk::Disk;
 use annulet_tests::cluster::root::skip;
-use annulet_tests::cluster::{Cluster, Options};
+use annulet_tests::cluster::{Cluster, Options, wal};
 use bytes::Bytes;
 use rocksdb::{DB, IteratorMode};
 use std::collections::BTreeMap;
@@ -135,6 +136,11 @@ async fn long_tier_a_migration_frees_space_as_it_goes_and_resumes_after_every_ki
         "{old_left:?} of {}",
         old.len()
     );
+    // Only some kills tear the log, and the node then serves nothing until it is ready.
+    cluster.kill(0);
+    wal::append_torn_record(&data);
+    cluster.restart(0).await;
+    until_says(&cluster, 0, "ready").await;
     check_all(&cluster, KEYS).await;
 }
 
