@@ -17,6 +17,7 @@ import annulet
 from annulet import sync
 
 import generate_backups
+import generate_foundings
 import generate_level_2
 import generate_level_3
 import generate_level_4
@@ -220,6 +221,8 @@ def main(version: str, destination: str) -> None:
         if build.is_at_least("0.6.0"):
             backups = fixture.resolve() / "backups"
             manifest |= generate_backups.generate(build, Path(temporary) / "backed-up", backups)
+        if build.is_at_least("0.7.0"):
+            generate_foundings.generate(build, Path(temporary), fixture)
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))
     (fixture / stored.MANIFEST).write_text(text + "\n")

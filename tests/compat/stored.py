@@ -32,6 +32,9 @@ MANIFEST = "manifest.json"
 # Configuration, data directories and client files. Certificates and logs are left out.
 PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
 POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]
+MODES = ("lww", "siblings", "strong")
+# The contents of each mode's bucket in the fixtures that have no manifest.
+SAMPLES = {f"sample-{n}": f"value {n} " * (1 if n % 8 else 1000) for n in range(24)}
 # The keys of encrypted backups.
 IDENTITY = ROOT / "cli/tests/backups/format-2/identity.txt"
 RECIPIENT = "age1tmy42ptgtyllryc2u4v4ng26dtm0dkv8lcnstn0atmrxz2uw9d3q9p4f8d"
@@ -74,6 +77,15 @@ def one_node(build: Build, root: Path) -> Iterator[Cluster]:
     with Cluster(build, root) as cluster:
         cluster.start(1)
         yield cluster
+
+
+def write_samples(cluster: Cluster, create: bool = True) -> None:
+    for mode in MODES:
+        if create:
+            cluster.cli("bucket", "create", mode, "--mode", mode)
+        level = [] if mode == "strong" else ["--level", "all"]
+        for key, value in SAMPLES.items():
+            cluster.cli("put", key, value, "--bucket", mode, *level)
 
 
 def connect(profile: Path) -> sync.Client:
