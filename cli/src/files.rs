@@ -1,8 +1,10 @@
 //! File helpers that keep private keys private and never overwrite a file by accident.
 
 use crate::failure::Failure;
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_rw::{DecodingReader, MalformedError};
 use std::fs::OpenOptions;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{BufReader, Cursor, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -155,17 +157,19 @@ pub(crate) fn ensure_directory(path: &Path) -> Result<(), Failure> {
 
 /// Reads a text file of at most [`TEXT_BYTES_MAX`].
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
-    decode(read(path)?).ok_or_else(|| {
-        Failure::usage(format!("{} is not a text file", path.display())).advise("save it as UTF-8")
-    })
+    String::from_utf8(read(path)?).map_err(|_| not_text(path))
 }
 
-/// Reads a file of at most [`TEXT_BYTES_MAX`].
+/// Like [`read_text`], but it also returns bytes that are not UTF-8.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)
-        .and_then(|file| file.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| Failure::unreadable(path, &error))?;
+        .and_then(decode)
+        .and_then(|text| text.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| match MalformedError::wrapped_in(&error) {
+            Some(_) => not_text(path),
+            None => Failure::unreadable(path, &error),
+        })?;
     if bytes.len() as u64 > TEXT_BYTES_MAX {
         let path = path.display();
         let limit = TEXT_BYTES_MAX >> 20;
@@ -174,16 +178,24 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell's `>` writes.
-pub(crate) fn decode(bytes: Vec<u8>) -> Option<String> {
-    let unit_of = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    let (pairs, rest) = bytes[2..].as_chunks();
-    let text = char::decode_utf16(pairs.iter().copied().map(unit_of)).collect::<Result<_, _>>();
-    text.ok().filter(|_| rest.is_empty())
+/// Removes a byte order mark, and converts the UTF-16 that one announces to UTF-8. Invalid UTF-16
+/// is a [`MalformedError`]. Any other bytes pass unchecked, as `import --value` needs.
+pub(crate) fn decode(
+    mut file: impl Read + Send + 'static,
+) -> std::io::Result<Box<dyn Read + Send>> {
+    let mut start = Vec::new();
+    file.by_ref().take(3).read_to_end(&mut start)?;
+    let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or((UTF_8, 0));
+    let rest = Cursor::new(start.split_off(mark_bytes)).chain(file);
+    if encoding == UTF_8 {
+        return Ok(Box::new(rest));
+    }
+    let decoder = encoding.new_decoder_without_bom_handling();
+    Ok(Box::new(DecodingReader::new(BufReader::new(rest), decoder)))
+}
+
+fn not_text(path: &Path) -> Failure {
+    Failure::usage(format!("{} is not a text file", path.display())).advise("save it as UTF-8")
 }
 
 /// The error for a file that would be overwritten.
@@ -243,6 +255,39 @@ mod tests {
         assert!(read_text(file.path()).is_ok());
         file.as_file().set_len(TEXT_BYTES_MAX + 1).unwrap();
         assert!(read_text(file.path()).is_err());
+    }
+
+    #[test]
+    fn text_is_read_in_every_encoding_with_a_mark_and_invalid_text_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read_text(file.path()).map_err(|failure| failure.to_string())
+        };
+        for bytes in [
+            &b"a\xf0\x9f\x94\xa9"[..],
+            b"\xef\xbb\xbfa\xf0\x9f\x94\xa9",
+            b"\xff\xfea\0\x3d\xd8\x29\xdd",
+            b"\xfe\xff\0a\xd8\x3d\xdd\x29",
+        ] {
+            assert_eq!(read(bytes).unwrap(), "a🔩");
+            // A pipe can deliver the bytes in any pieces.
+            for at in 0..bytes.len() {
+                let mut text = String::new();
+                let mut pieces = decode(bytes[..at].chain(&bytes[at..])).unwrap();
+                pieces.read_to_string(&mut text).unwrap();
+                assert_eq!(text, "a🔩");
+            }
+        }
+        for bytes in [
+            &b"caf\xe9"[..],
+            b"\xef\xbb\xbfcaf\xe9",
+            b"\xff\xfea\0b",
+            b"\xff\xfe\x3d\xd8",
+            b"\xff\xfe\x29\xdda\0",
+        ] {
+            assert!(read(bytes).unwrap_err().contains("is not a text file"));
+        }
     }
 
     #[test]

@@ -225,7 +225,7 @@ fn read_seeds(certs: &Path) -> Result<Vec<String>, Failure> {
     let advice = "set --dir to the directory that `annulet init` wrote";
     let path = certs.join(SEEDS);
     let text = files::read_text(&path).map_err(|failure| failure.advise(advice))?;
-    let lines = text.trim_start_matches('\u{feff}').split_whitespace();
+    let lines = text.split_whitespace();
     let hosts = lines.map(|line| line.parse::<Host>().map(|host| host.to_string()));
     let invalid = |why: String| Failure::usage(format!("{}: {why}", path.display()));
     match hosts.collect::<Result<Vec<_>, _>>().map_err(invalid)? {

@@ -73,7 +73,7 @@ fn seeds(dir: &Path, given: &[String]) -> Result<Vec<String>, Failure> {
         return Ok(given.to_vec());
     }
     let text = files::read_text(&path)?;
-    let lines = text.trim_start_matches('\u{feff}').split_whitespace();
+    let lines = text.split_whitespace();
     let invalid = |why| Failure::usage(format!("{}: {why}", path.display()));
     lines.map(|line| seed(line).map_err(invalid)).collect()
 }

@@ -23,7 +23,7 @@ pub(super) async fn revoke(args: &RevokeArgs, common: &Common) -> Result<Exit, F
     let path = args.certificate.display();
     let invalid = |why: String| Failure::usage(format!("cannot revoke {path}: {why}"));
     let text = files::read_text(&args.certificate)?;
-    let der = CertificateDer::from_pem_slice(text.trim_start_matches('\u{feff}').as_bytes());
+    let der = CertificateDer::from_pem_slice(text.as_bytes());
     let der = der.map_err(|_| invalid("the file contains no PEM certificate".into()))?;
     let client = connect::client(common).await?;
     let entry = revocation_entry(&der, client.view().cluster).map_err(invalid)?;

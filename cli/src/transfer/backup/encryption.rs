@@ -44,9 +44,8 @@ impl IdentityArgs {
             return Err(Failure::usage(format!("{path} is itself encrypted"))
                 .advise("decrypt it on the way, with --identity <(age --decrypt FILE)"));
         }
-        let text = files::decode(bytes).unwrap_or_default();
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        let mut keys = lines.filter_map(|line| Key::parse(line.trim()));
+        let text = String::from_utf8(bytes).unwrap_or_default();
+        let mut keys = text.lines().filter_map(|line| Key::parse(line.trim()));
         match keys.find(|(_, public)| recipients.contains(public)) {
             Some((key, _)) => Ok(Some(key)),
             None => Err(locked(

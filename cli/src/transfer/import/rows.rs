@@ -174,6 +174,14 @@ impl Broken {
         }
     }
 
+    fn unreadable(line: u64, error: &std::io::Error) -> Self {
+        let why = match encoding_rs_rw::MalformedError::wrapped_in(error) {
+            Some(_) => "the file is marked as UTF-16, but is truncated or invalid here".into(),
+            None => error.to_string(),
+        };
+        Self::rest(line, why)
+    }
+
     fn at(position: Position, why: impl Into<String>) -> Self {
         Self {
             position,

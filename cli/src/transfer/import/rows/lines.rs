@@ -125,12 +125,12 @@ impl JsonRows {
                 Ok(_) if text.len() as u64 == ROW_BYTES_MAX && !text.ends_with(b"\n") => {
                     return Some(Err(match self.text.skip_until(b'\n') {
                         Ok(_) => self.advise_map(Broken::row(self.line, TOO_LONG), &text),
-                        Err(error) => Broken::rest(self.line, error.to_string()),
+                        Err(error) => Broken::unreadable(self.line, &error),
                     }));
                 }
                 Ok(_) if text.trim_ascii().is_empty() => {}
                 Ok(_) => return Some(self.row(text.trim_ascii(), Position::Line(self.line))),
-                Err(error) => return Some(Err(Broken::rest(self.line, error.to_string()))),
+                Err(error) => return Some(Err(Broken::unreadable(self.line, &error))),
             }
         }
     }

@@ -96,7 +96,7 @@ impl Values {
         let mut line = self.lines.line();
         loop {
             let bytes = text.fill_buf();
-            let bytes = bytes.map_err(|error| Broken::rest(line, error.to_string()))?;
+            let bytes = bytes.map_err(|error| Broken::unreadable(line, &error))?;
             if bytes.is_empty() {
                 let is_open = self.in_array || self.depth > 0 || self.page.is_some();
                 if is_open || self.string != InString::No {

@@ -122,7 +122,7 @@ impl<R: BufRead> Records<R> {
         let lines = &mut self.parser.lines;
         while lines.line() < line {
             let filled = self.text.fill_buf();
-            let filled = filled.map_err(|error| Broken::rest(lines.line(), error.to_string()))?;
+            let filled = filled.map_err(|error| Broken::unreadable(lines.line(), &error))?;
             let Some(byte) = filled.first() else { break };
             lines.advance(*byte, false);
             self.text.consume(1);
@@ -141,7 +141,7 @@ impl<R: BufRead> Records<R> {
         let mut length = 0;
         loop {
             let bytes = self.text.fill_buf();
-            let bytes = bytes.map_err(|error| Broken::rest(record.line, error.to_string()))?;
+            let bytes = bytes.map_err(|error| Broken::unreadable(record.line, &error))?;
             if bytes.is_empty() {
                 return self.parser.finish(record);
             }
