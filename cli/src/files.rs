@@ -7,6 +7,7 @@ use std::fs::OpenOptions;
 use std::io::{BufReader, Cursor, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
 
 /// Who may read a file.
 #[derive(Clone, Copy)]
@@ -81,7 +82,7 @@ pub(crate) fn sync_name(path: &Path) -> std::io::Result<()> {
 /// A file's new contents, synced under a temporary name. Dropping it removes them.
 struct Replacement {
     path: PathBuf,
-    new: Option<PathBuf>,
+    new: Option<NamedTempFile<()>>,
 }
 
 impl Replacement {
@@ -92,34 +93,19 @@ impl Replacement {
             std::fs::write(&path, contents)?;
             return Ok(Self { path, new: None });
         }
-        // Take the first free temporary name. A process id would not be unique, because containers
-        // can share a directory.
-        let mut number = 0u64;
-        let new = loop {
-            let mut new = path.clone().into_os_string();
-            new.push(format!(".{number}.new"));
-            match create(Path::new(&new), contents, access) {
-                // Another process is writing this file, or crashed while writing it.
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
-                created => break created.map(|()| Some(new.into()))?,
-            }
-        };
+        let directory = path.parent().unwrap_or(&path);
+        let new = tempfile::Builder::new()
+            .prefix(path.file_name().unwrap_or_default())
+            .suffix(".new")
+            .make_in(directory, |new| create(new, contents, access))
+            .map(Some)?;
         Ok(Self { path, new })
     }
 
-    fn install(mut self) -> std::io::Result<()> {
-        if let Some(new) = &self.new {
-            std::fs::rename(new, &self.path)?;
-        }
-        self.new = None;
-        Ok(())
-    }
-}
-
-impl Drop for Replacement {
-    fn drop(&mut self) {
-        if let Some(new) = &self.new {
-            std::fs::remove_file(new).ok();
+    fn install(self) -> std::io::Result<()> {
+        match self.new {
+            Some(new) => Ok(new.persist(self.path)?),
+            None => Ok(()),
         }
     }
 }
@@ -209,7 +195,7 @@ const TEXT_BYTES_MAX: u64 = 16 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{MetadataExt, symlink};
     use std::os::unix::net::UnixListener;
 
     #[test]
@@ -232,20 +218,26 @@ mod tests {
     }
 
     #[test]
-    fn replace_leaves_temporary_files_of_other_commands_alone() {
+    fn concurrent_replacements_keep_their_own_contents_and_permissions() {
         let directory = tempfile::tempdir().unwrap();
-        let beside = |name: String| directory.path().join(name);
-        let path = beside("session".into());
-        // A command in another container may have the same process id.
-        let others = [0, std::process::id()].map(|number| beside(format!("session.{number}.new")));
-        for other in &others {
-            std::fs::write(other, "other").unwrap();
-        }
+        let path = directory.path().join("key");
+        let other = Replacement::prepare(&path, b"other", Access::Private).unwrap();
         replace(&path, b"new", Access::Public).unwrap();
         assert_eq!(read_text(&path).unwrap(), "new");
-        for other in &others {
-            assert_eq!(read_text(other).unwrap(), "other");
-        }
+        other.install().unwrap();
+        assert_eq!(read_text(&path).unwrap(), "other");
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn write_together_changes_nothing_if_one_file_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        let [key, missing] = ["key", "missing/pem"].map(|name| directory.path().join(name));
+        std::fs::write(&key, "old").unwrap();
+        let files = [&key, &missing].map(|path| (path.as_path(), "new", Access::Private));
+        assert!(write_together(&files, true).is_err());
+        assert_eq!(read_text(&key).unwrap(), "old");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Atomic replacement of files: the profile and the view cache.
 
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
 
 /// Replaces a file atomically, keeping its permissions. If `path` is a symbolic link, its target is
 /// replaced. With `sync`, the contents are fsynced before the rename.
@@ -13,36 +13,20 @@ pub(crate) fn replace(path: &Path, contents: &[u8], sync: bool) -> io::Result<()
         // Never rename over a special file such as `/dev/null`.
         return fs::write(path, contents);
     }
-    let (new, file) = create_temporary(&path)?;
-    let written = write(file, contents, old, sync);
-    let replaced = written.and_then(|()| fs::rename(&new, &path));
-    replaced.inspect_err(|_| {
-        // Otherwise each attempt would leave a file behind, on a disk that may be full.
-        fs::remove_file(&new).ok();
-    })
-}
-
-/// Creates a temporary file beside `path`, under the first free name. A process id would not be
-/// unique, because containers can share a directory.
-fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
-    let mut number = 0u64;
-    loop {
-        let mut new = path.to_owned().into_os_string();
-        new.push(format!(".{number}.new"));
-        match File::create_new(&new) {
-            // Another process is writing it, or crashed while doing so.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
-            begun => return begun.map(|file| (new.into(), file)),
-        }
-    }
-}
-
-fn write(mut file: File, contents: &[u8], old: Option<Metadata>, sync: bool) -> io::Result<()> {
+    // `File::create_new` gives a new file the usual permissions, instead of the owner's only.
+    let mut new = tempfile::Builder::new()
+        .prefix(path.file_name().unwrap_or_default())
+        .suffix(".new")
+        .make_in(path.parent().unwrap_or(&path), |new| File::create_new(new))?;
     if let Some(old) = old {
-        file.set_permissions(old.permissions())?;
+        new.as_file().set_permissions(old.permissions())?;
     }
-    file.write_all(contents)?;
-    if sync { file.sync_all() } else { Ok(()) }
+    new.as_file_mut().write_all(contents)?;
+    if sync {
+        new.as_file().sync_all()?;
+    }
+    new.persist(&path)?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -74,17 +58,6 @@ mod tests {
         fs::write(&path, "old").unwrap();
         assert!(replace(&path, b"new", true).is_err());
         assert_eq!(fs::read(&path).unwrap(), b"old");
-    }
-
-    #[test]
-    fn replace_leaves_another_writers_temporary_file_alone() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("view.cache");
-        let (other, file) = create_temporary(&path).unwrap();
-        replace(&path, b"new", false).unwrap();
-        write(file, b"newer", None, false).unwrap();
-        assert_eq!(fs::read(&path).unwrap(), b"new");
-        assert_eq!(fs::read(other).unwrap(), b"newer");
     }
 
     #[test]

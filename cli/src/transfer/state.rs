@@ -3,12 +3,12 @@
 use crate::clock;
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::files;
+use crate::files::{self, Access};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::fs::{File, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -91,18 +91,8 @@ impl StateFile {
         let mut text = serde_json::to_vec(&content)
             .map_err(|error| Failure::failed(format!("cannot write the state as JSON: {error}")))?;
         text.push(b'\n');
-        let new = new_path(&self.path);
-        let written = File::create(&new).and_then(|mut file| {
-            file.write_all(&text)?;
-            file.sync_all()
-        });
-        let replaced = written.and_then(|()| std::fs::rename(&new, &self.path));
-        if let Err(error) = replaced {
-            // The previous checkpoint remains valid.
-            std::fs::remove_file(&new).ok();
-            return Err(Failure::unwritable(&self.path, &error));
-        }
-        Ok(())
+        files::replace(&self.path, &text, Access::Public)
+            .map_err(|error| Failure::unwritable(&self.path, &error))
     }
 
     /// Deletes the state file of a finished job.
@@ -157,7 +147,7 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     let Some(resolved) = resolve(state) else {
         return Ok(());
     };
-    let taken = [new_path(&resolved), lock_path(&resolved), resolved.clone()];
+    let taken = [lock_path(&resolved), resolved.clone()];
     if resolve(path).is_some_and(|path| taken.contains(&path)) {
         return refused(format!(
             "the state file {} would overwrite the data file",
@@ -213,13 +203,6 @@ fn lock(path: &Path) -> Result<File, Failure> {
 fn lock_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".lock");
-    name.into()
-}
-
-/// The temporary file that is renamed over the state file.
-fn new_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
     name.into()
 }
 
@@ -374,8 +357,10 @@ mod tests {
         let path = directory.path().join("state.json");
         let (mut state, _) = open(&path, "b").unwrap();
         save(&mut state, &[1]).unwrap();
-        // A directory blocks the path of the temporary file.
-        std::fs::create_dir(directory.path().join("state.json.new")).unwrap();
+        // The name of the temporary file would be too long.
+        let path = directory.path().join("s".repeat(255));
+        std::fs::rename(&state.path, &path).unwrap();
+        state.path.clone_from(&path);
         assert_eq!(save(&mut state, &[2]).unwrap_err().exit(), Exit::Failed);
         assert_eq!(open(&path, "b").unwrap().1, Some(vec![1]));
     }
@@ -402,7 +387,7 @@ mod tests {
         check("data/state", "data/deep/..", false);
         check("state", "new-folder/", true);
         check("out", "out", false);
-        check("out", "out.new", false);
+        check("out", "out.lock", false);
         check("link/out", "data/out", false);
         check("data/../out", "out", false);
         check("out.state", "out", true);
