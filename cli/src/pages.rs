@@ -2,7 +2,7 @@
 
 use crate::connect::Session;
 use crate::failure::Failure;
-use crate::retry::{self, PAUSES};
+use crate::retry;
 use annulet::{Bucket, Scan, ScanOptions, ScanPage};
 
 pub(crate) struct Pages {
@@ -59,7 +59,7 @@ impl Pages {
             self.scan = self.bucket.scan(self.options.clone())?;
             self.scan.end_at(self.last_hash);
         }
-        let page = self.next_with_retries(say).await?;
+        let page = retry::repeat("this page", async |_| self.scan.next_page().await, say).await?;
         if let Some(page) = &page {
             self.options.cursor.clone_from(&page.cursor);
             let entries = page.entries.len() as u64;
@@ -74,22 +74,6 @@ impl Pages {
     /// Where the next page begins; `None` before the first one and after the last.
     pub(crate) fn cursor(&self) -> Option<&str> {
         self.options.cursor.as_deref()
-    }
-
-    async fn next_with_retries(
-        &mut self,
-        say: impl Fn(&str),
-    ) -> Result<Option<ScanPage>, annulet::Error> {
-        for pause in PAUSES {
-            match self.scan.next_page().await {
-                Err(error) if error.is_retryable() => {
-                    say(&retry::again("this page", &error, pause));
-                    tokio::time::sleep(pause).await;
-                }
-                done => return done,
-            }
-        }
-        self.scan.next_page().await
     }
 }
 

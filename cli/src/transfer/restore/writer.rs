@@ -7,7 +7,7 @@ use super::journal::{Journal, Tally};
 use super::target::Target;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use crate::retry::{self, PAUSES};
+use crate::retry;
 use crate::transfer::backup::chunk::{Chunk, Record};
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
 use crate::transfer::is_over_quota;
@@ -192,21 +192,13 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Repeats an idempotent write after retryable errors. `attempt` is told whether it is a retry.
+/// [Repeats](retry::repeat) a write, and advises on how to resume if it still fails.
 /// Quota refusals are retried too, because a node may not have seen the suspension yet.
-pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
-    attempt: impl Fn(bool) -> F,
+pub(super) async fn retry<T>(
+    attempt: impl AsyncFnMut(bool) -> annulet::Result<T>,
     say: impl Fn(&str),
 ) -> Result<T, Failure> {
-    let mut result = attempt(false).await;
-    for pause in PAUSES {
-        match &result {
-            Err(error) if error.is_retryable() => say(&retry::again("a batch", error, pause)),
-            Ok(_) | Err(_) => break,
-        }
-        tokio::time::sleep(pause).await;
-        result = attempt(true).await;
-    }
+    let result = retry::repeat("a batch", attempt, say).await;
     result.map_err(|error| {
         let cause = if is_over_quota(&error) {
             "the bucket's quota is in force; raise it if you restore selected keys, then"

@@ -6,7 +6,7 @@
 use crate::clock;
 use crate::failure::Failure;
 use crate::pages::Pages;
-use crate::retry::{self, PAUSES};
+use crate::retry;
 use crate::transfer::backup::span::Span;
 use crate::transfer::backup::tags::{Tag, tag};
 use annulet::{Bucket, BucketPolicy, Client, ReadOptions, ScanEntry, ScanOptions};
@@ -169,20 +169,13 @@ impl<'a> Reader<'a> {
         entry: &ScanEntry,
         say: &impl Fn(&str),
     ) -> annulet::Result<Option<ScanEntry>> {
-        let read = || {
+        let read = |_| {
             Box::pin(
                 self.bucket
                     .read_scanned(entry.key.clone(), &self.options, false),
             )
         };
-        for pause in PAUSES {
-            match read().await {
-                Err(error) if error.is_retryable() => say(&retry::again("a key", &error, pause)),
-                done => return done,
-            }
-            tokio::time::sleep(pause).await;
-        }
-        read().await
+        retry::repeat("a key", read, say).await
     }
 
     /// A kept record costs too, because nodes read a short value along with its key.

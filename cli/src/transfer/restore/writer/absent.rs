@@ -60,7 +60,7 @@ impl Writer<'_> {
             let writes = keys.iter().map(|key| self.advance(target, bucket, key));
             join_all(writes).await.into_iter().collect()
         };
-        retry::<(), _>(attempt, |text| self.progress.say(text)).await?;
+        retry::<()>(attempt, |text| self.progress.say(text)).await?;
         let restored = keys.iter().filter(|key| key.state.get() == State::Restored);
         let mut tally = Tally::of(restored.map(|key| key.record));
         tally.existing = keys.len() as u64 - tally.keys;
