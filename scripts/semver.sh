@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks that crate `annulet` is a compatible successor of every release.
+# Checks that crate `annulet` is a compatible successor of the previous release, apart from the
+# intended breaks in tests/compat/rust-breaks.txt.
 #
 # cargo-semver-checks cannot see items that a crate re-exports from another crate. So this script
 # documents the client's workspace dependencies too, and tests/compat/rustdoc.py merges them into one.
@@ -32,16 +33,15 @@ document() ( # source destination
     mv "$CARGO_TARGET_DIR"/doc/*.json "$2"
 )
 
-sources=$("$root/scripts/released.sh" --source)
+previous=$(awk '/^[0-9]/ { version = $1 } END { print version }' "$root/tests/compat/releases.txt")
+released=$("$root/scripts/released.sh" --source "$previous")
 # An unoptimised build compiles much sooner and is fast enough for one crate.
 [[ -x $tool/bin/cargo-semver-checks ]] || CARGO_PROFILE_DEV_DEBUG=false \
     cargo install --locked --debug --root "$tool" "cargo-semver-checks@$version"
 
 document "$root" "$work/current"
-while read -r -u 3 released; do
-    echo "semver.sh: comparing with $released" >&2
-    document "$released" "$work/released"
-    python3 "$root/tests/compat/rustdoc.py" "$work/released" "$work/current"
-    "$tool/bin/cargo-semver-checks" semver-checks --release-type minor \
-        --baseline-rustdoc "$work/released.json" --current-rustdoc "$work/current.json"
-done 3<<<"$sources"
+echo "semver.sh: comparing with $previous" >&2
+document "$released" "$work/released"
+python3 "$root/tests/compat/rustdoc.py" "$work/released" "$work/current"
+"$tool/bin/cargo-semver-checks" semver-checks --release-type minor \
+    --baseline-rustdoc "$work/released.json" --current-rustdoc "$work/current.json"

@@ -22,21 +22,6 @@
 //! | Resume reclaiming after a clock jump | [`trust_clocks`] | |
 //! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
 //!
-//! Most of these types are also available at the crate root, where their paths are deprecated. Nine
-//! have another name there:
-//!
-//! | Deprecated | Use |
-//! |---|---|
-//! | `Anew` | [`ForcedReconfiguration`] |
-//! | `Forecast` | [`RebalancePlan`] |
-//! | `Holder` | [`PlanNode`] |
-//! | `Idle` | [`UnusableCapacity`] |
-//! | `IdleCause` | [`UnusableCause`] |
-//! | `MemberForecast` | [`MemberPlan`] |
-//! | `Newcomer` | [`JoiningNode`] |
-//! | `OwnerProgress` | [`ReplicaProgress`] |
-//! | `Point` | [`EpochId`] |
-//!
 //! [`create_bucket_with`]: crate::Client::create_bucket_with
 //! [`move_bucket`]: crate::Client::move_bucket
 //! [`erase_deleted_buckets`]: crate::Client::erase_deleted_buckets

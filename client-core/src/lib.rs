@@ -70,12 +70,13 @@
 //! own tests; never enable it in an application.
 //!
 //! # Versions
-//! **A program written against a release keeps working in every later release.** Releases add and
-//! deprecate items, but never remove them. Correcting a wrong result is not a breaking change, and
-//! the text of error and log messages can change in any release.
+//! **A program that follows the previous release's documentation keeps working.** A release breaks
+//! such a program only where its users gain, and the changelog then gives the upgrade step. The
+//! text of error and log messages can change in any release.
 //!
-//! **Stored data opens whole in every later release.** Old and new clients and servers work
-//! together, so a cluster and its applications can be upgraded one at a time and in either order.
+//! **Stored data opens whole in every later release.** Clients and servers of consecutive releases
+//! work together, so a cluster and its applications can be upgraded one at a time and in either
+//! order.
 //!
 //! Types evolve by these rules:
 //! - `#[non_exhaustive]` types may gain fields or variants. To build an [`Entry`] in a test, start
@@ -96,9 +97,6 @@
 //! };
 //! assert!(!options.stale);
 //! ```
-//!
-//! The administration types are in [`annulet::admin`](admin). Their earlier paths at the crate root
-//! are deprecated and keep working.
 //!
 //! The hidden modules `core` and `facade`, and the other `annulet-*` crates, are unstable and
 //! exempt from these promises. They serve the simulator and the language bindings, and can change
@@ -179,20 +177,6 @@ pub use scan::{Scan, ScanEntry, ScanOptions, ScanPage};
 pub use session::Session;
 pub use statistics::Statistics;
 pub use watch::{Watch, WatchEvent, WatchOptions};
-
-// The released paths of the administration types. They are re-exports rather than type aliases,
-// because an alias supports neither `NodeId(..)` nor `use MemberState::*`.
-#[doc(hidden)]
-#[deprecated(note = "use the types in `annulet::admin`")]
-pub use admin::{
-    BucketLoss, CopyState, EpochId as Point, ForcedReconfiguration as Anew, HintsReport,
-    Incarnation, JoiningNode as Newcomer, Joint, Member, MemberChanges, MemberFound, MemberHints,
-    MemberPlan as MemberForecast, MemberState, MemberStatus, MoveProgress, NodeId,
-    PlanNode as Holder, Progress, RebalancePlan as Forecast, RecoverOutcome, RecoverReply,
-    RegionZones, ReplicaProgress as OwnerProgress, RingChange, StatusReport, StopReason,
-    StopReasonKind, StopReply, Transfer, UnusableCapacity as Idle, UnusableCause as IdleCause,
-    View,
-};
 
 /// The examples of the READMEs are compiled with the documentation tests.
 #[cfg(doctest)]

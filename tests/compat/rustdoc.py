@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+BREAKS = Path(__file__).with_name("rust-breaks.txt")
 UNSTABLE = {"core", "facade"}
 # Re-exports from other projects, whose JSON is not merged. names/rust.txt keeps their names.
 FOREIGN = {"Bytes"}
@@ -108,9 +109,41 @@ def drop_new_options(released: Json, current: Json) -> None:
                 new["fields"].remove(field["id"])
 
 
+def members(crate: Json, item: Json) -> list[list[int]]:
+    """The lists of ids that hold an item's exports, fields, variants and methods."""
+    ((kind, inner),) = item["inner"].items()
+    if kind == "use":
+        return members(crate, crate["index"][str(inner["id"])])
+    lists = [inner[key] for key in ("items", "variants") if key in inner]
+    if kind == "struct" and "plain" in inner["kind"]:
+        lists.append(inner["kind"]["plain"]["fields"])
+    impls = (crate["index"][str(one)]["inner"]["impl"] for one in inner.get("impls", []))
+    return lists + [one["items"] for one in impls if one["trait"] is None]
+
+
+def drop_break(released: Json, path: str) -> None:
+    """Hides an item of the release, so that nothing is compared with it."""
+    item = released["index"][str(released["root"])]
+    for name in path.removeprefix("annulet::").split("::"):
+        found = [
+            (ids, member)
+            for ids in members(released, item)
+            for member in (released["index"][str(one)] for one in ids)
+            if member["inner"].get("use", member)["name"] == name
+            and member["visibility"] in ("public", "default")
+        ]
+        if not found:
+            sys.exit(f"{BREAKS}: the previous release has no `{path}`: correct or delete the line")
+        ids, item = found[0]
+    ids.remove(item["id"])
+
+
 def main(*directories: str) -> None:
     released, current = crates = [merge(Path(directory)) for directory in directories]
     drop_new_options(released, current)
+    for line in BREAKS.read_text().splitlines():
+        if path := line.partition("#")[0].strip():
+            drop_break(released, path)
     for directory, crate in zip(directories, crates, strict=True):
         Path(directory + ".json").write_text(json.dumps(crate))
 

@@ -2,7 +2,7 @@
 
 use super::node::Node;
 use super::{CLUSTER, Cluster, Options, Place, annulet, reserve_port};
-use ::annulet::NodeId;
+use ::annulet::admin::NodeId;
 
 impl Cluster {
     /// Bootstraps a cluster of one node.
