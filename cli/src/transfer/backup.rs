@@ -78,41 +78,19 @@ enum BackupCommand {
     List {
         /// The directory that holds the backups, or s3://BUCKET/PREFIX
         #[arg(value_name = "ROOT")]
-        root: Option<PathBuf>,
+        root: PathBuf,
         /// Print the time of the current backup, and the number of damaged ones, for Prometheus
-        #[arg(long, requires = "root")]
+        #[arg(long)]
         metrics: bool,
-        #[command(flatten)]
-        former: FormerArgs,
     },
     /// Delete old backups, except the newest of each bucket and the bases of others
     Prune {
         /// The directory that holds the backups, or s3://BUCKET/PREFIX
         #[arg(value_name = "ROOT")]
-        root: Option<PathBuf>,
+        root: PathBuf,
         #[command(flatten)]
         args: PruneArgs,
-        #[command(flatten)]
-        former: FormerArgs,
     },
-}
-
-/// Before 0.6.0, `list` and `prune` were ordinary destinations, which these flags can follow.
-#[derive(Args, Debug)]
-struct FormerArgs {
-    #[arg(long, hide = true, conflicts_with = "root")]
-    level: Option<Level>,
-    #[arg(long, hide = true, conflicts_with = "root", value_parser = units::duration)]
-    timeout: Option<Duration>,
-}
-
-impl FormerArgs {
-    fn over(&self, requests: RequestArgs) -> RequestArgs {
-        RequestArgs {
-            level: self.level.or(requests.level),
-            timeout: self.timeout.unwrap_or(requests.timeout),
-        }
-    }
 }
 
 /// The flags of every command that reads or writes a backup.
@@ -221,7 +199,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
         Store::open(Location::parse(root, &transfer.s3, json)?)
     };
     match (&args.destination, &args.command) {
-        (Some(destination), None) => save(destination, args.requests, &args, common).await?,
+        (Some(destination), None) => save(destination, &args, common).await?,
         (None, Some(BackupCommand::Verify { source, identity })) => {
             verify(
                 Location::parse(source, &transfer.s3, json)?,
@@ -231,38 +209,11 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             )
             .await?;
         }
-        (
-            None,
-            Some(BackupCommand::List {
-                root: Some(root),
-                metrics,
-                ..
-            }),
-        ) => {
+        (None, Some(BackupCommand::List { root, metrics })) => {
             catalog::list(&open_root(root)?, *metrics, json).await?;
         }
-        (
-            None,
-            Some(BackupCommand::Prune {
-                root: Some(root),
-                args,
-                ..
-            }),
-        ) => {
+        (None, Some(BackupCommand::Prune { root, args })) => {
             prune::run(&open_root(root)?, args, json).await?;
-        }
-        (None, Some(BackupCommand::List { former, .. })) => {
-            save("list".as_ref(), former.over(args.requests), &args, common).await?;
-        }
-        (
-            None,
-            Some(BackupCommand::Prune {
-                args: flags,
-                former,
-                ..
-            }),
-        ) if !flags.has_rule() => {
-            save("prune".as_ref(), former.over(args.requests), &args, common).await?;
         }
         (Some(_) | None, _) => {
             return Err(Failure::usage(
@@ -273,12 +224,7 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
     Ok(Exit::Done)
 }
 
-async fn save(
-    destination: &Path,
-    requests: RequestArgs,
-    args: &BackupArgs,
-    common: &Common,
-) -> Result<(), Failure> {
+async fn save(destination: &Path, args: &BackupArgs, common: &Common) -> Result<(), Failure> {
     let parse = |path: &Path| Location::parse(path, &args.transfer.s3, common.json);
     let location = parse(destination)?;
     let base = args.save.base.as_deref().map(parse).transpose()?;
@@ -299,7 +245,7 @@ async fn save(
         base,
         args: &args.save,
         transfer: &args.transfer,
-        requests,
+        requests: args.requests,
         json: common.json,
         warnings: RefCell::new(Vec::from_iter(doubt)),
     };
@@ -359,13 +305,9 @@ async fn verify(
 /// A warning if the destination was probably meant as a subcommand.
 fn subcommand_warning(destination: &Path) -> Option<String> {
     let name = destination.to_str().filter(|name| VERBS.contains(name))?;
-    let (why, instead) = match name {
-        "list" | "prune" => (" without a location", format!("{name} ROOT")),
-        _ => ("", "verify SRC".to_owned()),
-    };
     Some(format!(
-        "`{name}` is not a subcommand{why}, so this writes a backup to the directory ./{name}; \
-         you may want `annulet backup {instead}`"
+        "`{name}` is not a subcommand, so this writes a backup to the directory ./{name}; \
+         you may want `annulet backup list ROOT` or `annulet backup verify SRC`"
     ))
 }
 
@@ -467,8 +409,8 @@ pub(super) const RESUME: &str = "run the same command to resume";
 const CLOCK_SKEW_MS: u64 = 3_600_000;
 /// Subcommands of other backup tools.
 const VERBS: &[&str] = &[
-    "check", "create", "delete", "info", "inspect", "list", "ls", "prune", "remove", "restore",
-    "resume", "rm", "run", "save", "show", "start", "status",
+    "check", "create", "delete", "info", "inspect", "ls", "remove", "restore", "resume", "rm",
+    "run", "save", "show", "start", "status",
 ];
 /// RFC 3339 has no later dates.
 const YEAR_9999_MS: u64 = 253_402_300_799_000;

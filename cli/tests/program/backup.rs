@@ -226,8 +226,11 @@ fn invalid_backup_location_is_rejected_without_a_cluster() {
         ("backup prune . --keep-last 0", "--keep is required"),
         ("backup prune . --keep 30", "write `30d`"),
         ("backup prune . --keep 6m", "write `months`"),
-        ("backup prune --keep-last 7", "with a location"),
-        ("backup prune --keep 1d", "with a location"),
+        ("backup prune . --dry-run", "--keep is required"),
+        ("backup list", "<ROOT>"),
+        ("backup prune", "<ROOT>"),
+        ("backup prune --keep-last 7", "<ROOT>"),
+        ("backup prune --keep 1d", "<ROOT>"),
         ("backup prune . --keep 1d --bucket a", "do not apply"),
         ("backup verify missing", "cannot read missing"),
         ("restore .", "is not a backup"),
@@ -286,12 +289,11 @@ fn long_tier_an_unavailable_cache_is_left_out_unless_it_is_named() {
 fn a_likely_mistake_gets_a_warning_unless_the_command_is_explicit() {
     let dev = one_node();
     let stderr = |command| run(&dev, command).expect(0).stderr;
-    assert!(stderr("backup list").contains("not a subcommand"));
-    assert!(stderr("backup prune --level one --timeout 9").contains("not a subcommand"));
-    assert!(stderr("import list").contains("`annulet restore list`"));
+    assert!(stderr("backup status").contains("not a subcommand"));
+    assert!(stderr("import status").contains("`annulet restore status`"));
     assert!(!stderr("backup ./ls").contains("warning"));
-    assert!(!stderr("import list --format folder").contains("warning"));
-    for command in ["--json backup show", "--json import list"] {
+    assert!(!stderr("import status --format folder").contains("warning"));
+    for command in ["--json backup show", "--json import status"] {
         assert!(run(&dev, command).expect(0).object()["warnings"][0].is_string());
     }
 }

@@ -18,23 +18,17 @@ use std::time::Duration;
 #[command(group = ArgGroup::new("rule").multiple(true))]
 pub(super) struct PruneArgs {
     /// Keep the backups that finished within this time, such as 30d
-    #[arg(long, value_name = "D", value_parser = period::keep, group = "rule")]
+    #[arg(long, value_name = "D", value_parser = period::keep)]
     keep: Option<Duration>,
     /// At any age, keep the last N good backups of each bucket, and its last two full ones
-    #[arg(long, value_name = "N", group = "rule")]
+    #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
     /// Also delete old backups that are unfinished, or whose base is missing
-    #[arg(long, requires = "rule")]
+    #[arg(long)]
     unfinished: bool,
     /// Show what would be deleted
-    #[arg(long, requires = "rule")]
+    #[arg(long)]
     dry_run: bool,
-}
-
-impl PruneArgs {
-    pub(super) fn has_rule(&self) -> bool {
-        self.keep.is_some() || self.keep_last.is_some()
-    }
 }
 
 pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<(), Failure> {
