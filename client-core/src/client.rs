@@ -103,11 +103,9 @@ pub struct MemberStatus {
     pub share: f64,
     /// Why it is not `up`, or a warning that its disk is filling.
     pub error: Option<String>,
-    /// Its data size and rebalance progress; `None` if it is down or runs a release that reports
-    /// neither.
+    /// Its data size and rebalance progress; `None` if it is down.
     pub report: Option<StatusReport>,
-    /// The problems that the node reports about itself; `None` if it is down or runs a release
-    /// that reports none.
+    /// The problems that the node reports about itself; `None` if it is down.
     pub health: Option<NodeHealth>,
 }
 

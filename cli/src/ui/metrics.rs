@@ -1,6 +1,6 @@
 //! The metrics that the dashboard uses, parsed from a node's OpenMetrics text.
 
-/// One scrape of one node. Older releases lack the version and the certificates.
+/// One scrape of one node.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Metrics {
     /// When the node answered, on the monotonic clock.
@@ -10,7 +10,6 @@ pub(super) struct Metrics {
     /// Upper bounds in microseconds, ascending, each with the requests that took at most as long.
     pub(super) latency: Vec<(u64, u64)>,
     pub(super) hints: u64,
-    pub(super) quarantined_hints: u64,
     pub(super) corrupt_records: u64,
     pub(super) disk_free_bytes: u64,
     pub(super) disk_total_bytes: u64,
@@ -36,7 +35,6 @@ impl Metrics {
                 "reads_total" => metrics.reads = value,
                 "writes_total" => metrics.writes = value,
                 "hints_waiting" => metrics.hints = value,
-                "hints_aside" => metrics.quarantined_hints = value,
                 "damaged_waiting" => metrics.corrupt_records = value,
                 "disk_free_bytes" => metrics.disk_free_bytes = value,
                 "disk_total_bytes" => metrics.disk_total_bytes = value,

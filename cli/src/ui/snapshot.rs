@@ -106,11 +106,6 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
     let node = |member: &MemberStatus| {
         let metrics = traffic.metrics.get(&member.id);
         let mut problems = problems::of_node(member);
-        // Nodes before 0.3.0 report this count only as a metric.
-        if member.health.iter().all(|it| it.quarantined_hints == 0) {
-            let count = metrics.map_or(0, |metrics| metrics.quarantined_hints);
-            problems.extend(problems::quarantined_hints(count));
-        }
         problems.extend(metrics.iter().flat_map(|one| alerts(one, poll.time_ms)));
         json!({
             "id": member.id.to_string(),

@@ -1,7 +1,8 @@
 //! The operator's confirmation that the nodes' clocks are right.
 
+use super::repair::failed;
 use crate::client::Client;
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -22,7 +23,7 @@ impl Client {
     ///
     /// # Errors
     /// `Unauthorized` if the client lacks the `admin` role. `Unavailable` if no voter responds
-    /// whose peers confirm its time. `InvalidInput` if the nodes' version has no safe time.
+    /// whose peers confirm its time.
     pub async fn trust_clocks(&self) -> Result<()> {
         let view = self.newest_view().await?;
         let voters = view.tip.keepers.iter().filter_map(|id| view.member(*id));
@@ -35,30 +36,12 @@ impl Client {
     }
 
     async fn trust(&self, address: &str) -> Result<()> {
-        let what = "safe time";
-        self.post_empty(address, PATH, what).await.map(drop)
+        self.post_empty(address, PATH).await.map(drop)
     }
 
-    /// Posts to a route that takes no body, and that older nodes lack. `what` names its feature.
-    pub(super) async fn post_empty(
-        &self,
-        address: &str,
-        path: &'static str,
-        what: &str,
-    ) -> Result<Bytes> {
-        let failed = |failure| match failure {
-            SendFailure::Rejected(error, _) => error,
-            SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
-                Error::new(ErrorKind::Unavailable, why)
-            }
-        };
+    /// Posts to a route that takes no body.
+    pub(super) async fn post_empty(&self, address: &str, path: &'static str) -> Result<Bytes> {
         let mut connection = self.connect_to(address).await.map_err(failed)?;
-        // A node that has the route refuses a GET with 405.
-        let (status, _) = connection.get_any(path).await.map_err(failed)?;
-        if status == http::StatusCode::NOT_FOUND {
-            let why = format!("{address} does not support {what}: upgrade it");
-            return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
         connection.post(path, Bytes::new()).await.map_err(failed)
     }
 }

@@ -22,7 +22,7 @@ impl Client {
     /// # Errors
     /// `Unauthorized` if the client lacks the `admin` role. `Unavailable` if the node does not
     /// respond, stops, or cannot finish the compaction. `InvalidInput` if it is not a member of the
-    /// cluster, or if its version does not support this call.
+    /// cluster.
     pub async fn compact(&self, id: NodeId) -> Result<CompactReply> {
         self.shared().ready().await?;
         let view = self.view();
@@ -33,9 +33,7 @@ impl Client {
             )
         })?;
         let address = &member.address;
-        let body = self
-            .post_empty(address, PATH, "compaction on request")
-            .await?;
+        let body = self.post_empty(address, PATH).await?;
         let reply = CompactReply::decode(&body).map_err(|error| {
             Error::new(
                 ErrorKind::Internal,

@@ -166,9 +166,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::set_member`]. Also `InvalidInput` if `length` is not 1 to 7, if a
-    /// bucket has more replicas than `length`, or if the node's version does not support this
-    /// change.
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if `length` is not 1 to 7, or if a
+    /// bucket has more replicas than `length`.
     pub async fn set_list_length(&self, length: u8) -> Result<()> {
         let set = MemberCommand::ListLength(SetListLength { length });
         self.change_member(set).await.map(drop)

@@ -157,7 +157,7 @@ impl Client {
     ///
     /// # Errors
     /// `Unavailable` if the node does not respond. `InvalidInput` if it is not a member of the
-    /// cluster, or if its version does not support this check.
+    /// cluster.
     pub async fn safe_to_stop(&self, id: NodeId) -> Result<StopReply> {
         self.shared().ready().await?;
         let view = self.view();
@@ -168,13 +168,6 @@ impl Client {
         let path = "/v1/safe-to-stop";
         let body = match self.ask_any(&member.address, path, STOP_ANSWER_MAX).await {
             Ok((StatusCode::OK | StatusCode::CONFLICT, body)) => body,
-            Ok((StatusCode::NOT_FOUND, _)) => {
-                let why = format!(
-                    "{} does not support safe-to-stop: upgrade it",
-                    member.address
-                );
-                return Err(Error::new(ErrorKind::InvalidInput, why));
-            }
             Ok((status, body)) => accepted(crate::net::connection::accepted(status, body))?,
             Err(failure) => accepted(Err(failure))?,
         };

@@ -208,13 +208,6 @@ async fn ask(
     let exchange = async {
         let mut connection = client.connect_to(address).await.map_err(failed)?;
         let posted = connection.post(PATH, codec::encode(&request).into()).await;
-        // A node that has the route refuses a GET with 405.
-        if posted.is_err()
-            && let Ok((http::StatusCode::NOT_FOUND, _)) = connection.get_any(PATH).await
-        {
-            let why = format!("{address} cannot export or discard its hints: upgrade it");
-            return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
         posted.map_err(failed)
     };
     let late = |_| unavailable(format!("no response within {} s", TIMEOUT.as_secs()));

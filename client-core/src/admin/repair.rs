@@ -12,7 +12,6 @@ use annulet_protocol::repair::status::{BucketShare, PurgeDelay, RepairReport};
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::{Member, MemberState, View};
 use futures_util::{StreamExt, stream};
-use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ pub struct MemberRepair {
     pub id: NodeId,
     /// The node's `host:port`.
     pub address: String,
-    /// The report, or the reason why there is none: the node is unreachable or too old.
+    /// The report, or the reason why there is none.
     pub report: std::result::Result<RepairReport, String>,
 }
 
@@ -273,13 +272,9 @@ fn members(view: &View) -> Vec<Member> {
     members.cloned().collect()
 }
 
-/// Fetches a node's report. The error is `InvalidInput` if the node is too old to have one.
+/// Fetches a node's report.
 async fn report(connection: &mut Connection, id: NodeId) -> Result<RepairReport> {
     let (status, body) = connection.get_any("/v1/repair").await.map_err(failed)?;
-    if status == StatusCode::NOT_FOUND {
-        let why = "its version does not support repair";
-        return Err(Error::new(ErrorKind::InvalidInput, why));
-    }
     let body = connection::accepted(status, body).map_err(failed)?;
     let report = RepairReport::decode(&body).map_err(invalid)?;
     if report.node != id {

@@ -26,7 +26,7 @@ impl Client {
     /// # Errors
     /// `Unauthorized` if the client lacks the `admin` role, `Unavailable` if the node does not
     /// respond, and `Overloaded` if it is taking another sample. `InvalidInput` if the duration is
-    /// out of range, or the node is not a member or is older than 0.3.0.
+    /// out of range, or the node is not a member.
     pub async fn top_keys(&self, id: NodeId, duration: Duration) -> Result<TopKeys> {
         let refused = |why| Err(Error::new(ErrorKind::InvalidInput, why));
         let ms = duration.as_millis();
@@ -43,9 +43,6 @@ impl Client {
         let path = format!("/v1/top?ms={ms}");
         let answer = self.ask_any(address, &path, duration + ANSWER_MAX).await;
         let (status, body) = answer.map_err(failed)?;
-        if status == http::StatusCode::NOT_FOUND {
-            return refused(format!("{address} cannot sample keys: upgrade it"));
-        }
         let body = connection::accepted(status, body).map_err(failed)?;
         let top = TopKeys::decode(&body).map_err(invalid)?;
         if top.node != id {

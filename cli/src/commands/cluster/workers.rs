@@ -51,7 +51,7 @@ pub(super) async fn run(client: &Client, args: &WorkersArgs, json: bool) -> Resu
     let totals = totals(&members);
     if totals.is_empty() {
         let why = members.first().and_then(|member| workers_of(member).err());
-        let why = why.unwrap_or("it is marked as lost");
+        let why = why.unwrap_or("it is starting, or is marked as lost");
         return Err(Failure::failed(format!(
             "no node reported its workers: {why}"
         )));
@@ -98,7 +98,6 @@ pub(crate) fn totals(members: &[MemberRepair]) -> Vec<Total<'_>> {
 
 fn workers_of(member: &MemberRepair) -> Result<&[WorkerStatus], &str> {
     match &member.report {
-        Ok(report) if report.workers.is_empty() => Err("its version is older than 0.6.0"),
         Ok(report) => Ok(&report.workers),
         Err(why) => Err(why),
     }

@@ -55,7 +55,7 @@ pub enum RepairState {
     Failed,
     /// The node did not accept the request, or has not answered for 15 seconds.
     Unreachable,
-    /// The node's version has no repair.
+    /// The node rejected the request as invalid, as a node of another version can.
     Unsupported,
     /// The node restarted, which cancels its repair.
     Restarted,
@@ -65,7 +65,7 @@ impl Client {
     /// Starts a full repair of one bucket, or of all, on every node that is not marked as lost.
     /// Each node scans its ranges again and compares them with the other replicas.
     ///
-    /// A node that is unreachable or too old does not fail the call: see [`Repair::members`].
+    /// A node that is unreachable does not fail the call: see [`Repair::members`].
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
@@ -119,7 +119,7 @@ impl Client {
 
     async fn ask_to_repair(&self, member: &Member, request: RepairRequest) -> Result<FullRepair> {
         let mut connection = self.connect_to(&member.address).await.map_err(failed)?;
-        // The report shows that this is the right node, and that it is not too old.
+        // The report shows that this is the right node.
         report(&mut connection, member.id).await?;
         let body = codec::encode(&request).into();
         let reply = connection.post("/v1/repair/start", body).await;

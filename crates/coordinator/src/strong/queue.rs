@@ -18,7 +18,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::key_queue::{POLL_MS, Queue, Queued, TURN_MS_MAX};
-use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::message::{Answer, Operation};
 use std::collections::BTreeMap;
 
 /// The most keys that a client remembers as hot.
@@ -27,9 +27,8 @@ const KEYS_MAX: usize = 1_024;
 const HOT_MS: u64 = 2_000;
 /// Across regions it stays hot for this many round trips more, because a conflict costs several.
 const HOT_ROUND_TRIPS: u64 = 50;
-/// How long a node's queue is not used after a failure, and if its version has none.
+/// How long a node's queue is not used after a failure.
 const FAILED_MS: u64 = 1_000;
-const UNSUPPORTED_MS: u64 = 60_000;
 /// A turn expires after this many milliseconds, plus twice the duration of the client's last one.
 const TURN_MS: u64 = 150;
 /// Across regions it lasts at least this many round trips: the grant and release, and two phases.
@@ -50,7 +49,7 @@ const RESERVE: u64 = 16;
 /// One client's hot keys.
 #[derive(Debug, Default)]
 pub struct HotKeys {
-    /// Makes the client use backoff alone, as versions before 0.3.0 do.
+    /// Makes the client use backoff alone, for fault tests.
     pub is_disabled: bool,
     keys: BTreeMap<KeyHash, HotKey>,
     avoided_until_ms: ByNode<u64>,
@@ -274,9 +273,6 @@ impl StrongOperation {
                     .mark_hot(self.start.hash, now.mono_ms, self.far_ms);
                 self.record_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, node, true, effects);
-            }
-            Ok(Answer::Refused(refusal)) if refusal.kind == RefusalKind::Unsupported => {
-                core.hot_keys.avoid(node, now.mono_ms, UNSUPPORTED_MS);
             }
             Ok(_) | Err(_) => core.hot_keys.avoid(node, now.mono_ms, FAILED_MS),
         }

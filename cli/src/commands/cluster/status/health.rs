@@ -76,17 +76,13 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
             health.log_lines_dropped
         ));
     }
-    lines.extend(quarantined_hints(health.quarantined_hints));
-    lines
-}
-
-pub(crate) fn quarantined_hints(count: u64) -> Option<String> {
-    (count > 0).then(|| {
-        format!(
+    if let count @ 1.. = health.quarantined_hints {
+        lines.push(format!(
             "quarantined hints: {count}; they may be writes that no replica has, and they block \
              its decommission; run `annulet cluster hints`"
-        )
-    })
+        ));
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -8,8 +8,6 @@ use crate::failure::Failure;
 use annulet::Client;
 use annulet::admin::{MemberStatus, NodeId, Progress, RepairStatus, View};
 
-pub(crate) use health::quarantined_hints;
-
 /// The operations that fail, and the decommissions that are blocked, while nodes are down.
 pub(crate) async fn outages(
     client: &Client,

@@ -160,7 +160,7 @@ fn updates_that_write_nothing_stop_taking_turns_until_a_write_conflicts() {
 }
 
 #[test]
-fn a_write_succeeds_although_the_replicas_are_old_down_or_silent_when_asked_for_a_turn() {
+fn a_write_succeeds_although_the_replicas_refuse_or_are_down_or_silent_when_asked_for_a_turn() {
     let mut rig = after_conflict();
     rig.answer(1, refusal(RefusalKind::Unsupported));
     rig.respond(2, 1, Err(not_sent()));
