@@ -126,13 +126,8 @@ impl Fingerprints {
         if loader.read(store).is_none() || !loader.has_all_pieces() {
             return Self::discard();
         }
-        let mut batch = Batch::new();
-        if loader.is_legacy {
-            batch.push(layout::delete_all());
-            loader.inner.journal.begin_checkpoint();
-        }
         loader.inner.list_resizes();
-        (Self(Mutex::new(loader.inner)), batch)
+        (Self(Mutex::new(loader.inner)), Batch::new())
     }
 
     /// Starts without summaries, so that every range is scanned. The returned batch must be written
@@ -202,7 +197,6 @@ struct Loader {
     inner: Inner,
     /// The first journal entry that each summary, and each of its pieces, does not include.
     sequences: BTreeMap<RangeId, (u64, Vec<u64>)>,
-    is_legacy: bool,
 }
 
 impl Loader {
@@ -228,19 +222,16 @@ impl Loader {
                 partitions,
                 range,
                 sequence,
-                mut summary,
+                summary,
             } => {
                 if inner.ranges.is_empty() {
                     inner.partitions = partitions;
-                    self.is_legacy = sequence.is_none();
                 }
-                if inner.partitions != partitions || self.is_legacy != sequence.is_none() {
+                if inner.partitions != partitions {
                     return None;
                 }
-                summary.is_dirty = self.is_legacy;
-                inner.journal.next = inner.journal.next.max(sequence.unwrap_or(0));
-                self.sequences
-                    .extend(sequence.map(|first| (range, (first, Vec::new()))));
+                inner.journal.next = inner.journal.next.max(sequence);
+                self.sequences.insert(range, (sequence, Vec::new()));
                 inner.ranges.insert(range, summary);
             }
             Entry::Piece(_) | Entry::Journal(..) if self.sequences.is_empty() => return None,

@@ -5,7 +5,6 @@
 //! | summary | `Rfc`, bucket (4), partition (4) | header, totals, leaves |
 //! | piece | `Rfd`, bucket (4), partition (4), index (2) | depth (1), sequence (8), leaves |
 //! | journal | `Rfj`, sequence number (8) | the deltas of one batch |
-//! | summary before 0.5.0 | `Rf`, partition count, bucket, partition (4 each) | totals, leaves |
 //!
 //! The header is the partition count (4), the first sequence number that the summary does not
 //! include (8), and `expiring` (8). The totals are `entries`, `keys`, `bytes` and `due` (8 each). A
@@ -16,9 +15,8 @@
 //! byte, whose lowest three pairs of bits are the counts plus one. `bytes` and `due` (8 each)
 //! follow if their flags are set.
 //!
-//! Releases before 0.5.0 write no journal. At startup they ignore keys under `Rf` that are shorter
-//! than their own, and delete all keys under `Rf`. So does 0.5.0 if it finds a piece. A downgrade
-//! therefore leaves nothing stale.
+//! Any other key under `Rf`, such as a summary that a release before 0.5.0 stored, makes the node
+//! delete them all and scan its ranges again.
 
 use super::LEAVES;
 use super::leaves::Leaves;
@@ -47,8 +45,7 @@ pub(super) enum Entry {
     Summary {
         partitions: u32,
         range: RangeId,
-        /// `None`: an older release saved it at a clean stop.
-        sequence: Option<u64>,
+        sequence: u64,
         summary: Summary,
     },
     Piece(StoredPiece),
@@ -148,46 +145,35 @@ pub(super) fn encode_deltas<'a>(deltas: impl ExactSizeIterator<Item = &'a Delta>
 pub(super) fn decode(key: &[u8], mut value: Bytes) -> Option<Entry> {
     unseal(&mut value).ok()?;
     let mut key = key.strip_prefix(TAG)?;
-    let (partitions, sequence, expiring) = match (key.len(), key.first()) {
-        (9, Some(&JOURNAL)) => {
-            return Some(Entry::Journal(
-                (&key[1..]).get_u64(),
-                decode_deltas(&value)?,
-            ));
-        }
-        (11, Some(&PIECE)) => {
-            key.advance(1);
-            return Some(Entry::Piece(StoredPiece {
-                range: (key.get_u32(), key.get_u32()).into(),
-                index: key.get_u16().into(),
-                depth: value.try_get_u8().ok()?,
-                sequence: value.try_get_u64().ok()?,
-                leaves: decode_leaves(&value)?.0,
-            }));
-        }
-        (9, Some(&SUMMARY)) if value.len() >= 20 => {
-            key.advance(1);
-            (value.get_u32(), Some(value.get_u64()), value.get_u64())
-        }
-        (12, _) => (key.get_u32(), None, 0),
-        _ => return None,
-    };
-    let mut summary = decode_summary(&value)?;
-    let totals = &mut summary.totals;
-    let is_unknown = sequence.is_none() && totals.due != NEVER;
-    totals.expiring = if is_unknown { totals.keys } else { expiring };
-    partitions.is_power_of_two().then(|| Entry::Summary {
-        partitions,
-        range: (key.get_u32(), key.get_u32()).into(),
-        sequence,
-        summary,
-    })
+    let kind = key.try_get_u8().ok()?;
+    match (kind, key.len()) {
+        (JOURNAL, 8) => Some(Entry::Journal(key.get_u64(), decode_deltas(&value)?)),
+        (PIECE, 10) => Some(Entry::Piece(StoredPiece {
+            range: (key.get_u32(), key.get_u32()).into(),
+            index: key.get_u16().into(),
+            depth: value.try_get_u8().ok()?,
+            sequence: value.try_get_u64().ok()?,
+            leaves: decode_leaves(&value)?.0,
+        })),
+        (SUMMARY, 8) => Some(Entry::Summary {
+            partitions: value.try_get_u32().ok().filter(|n| n.is_power_of_two())?,
+            range: (key.get_u32(), key.get_u32()).into(),
+            sequence: value.try_get_u64().ok()?,
+            summary: decode_summary(&value)?,
+        }),
+        _ => None,
+    }
 }
 
 fn decode_summary(mut value: &[u8]) -> Option<Summary> {
     let mut summary = Summary::default();
     let totals = &mut summary.totals;
-    for number in [&mut totals.entries, &mut totals.keys, &mut totals.bytes] {
+    for number in [
+        &mut totals.expiring,
+        &mut totals.entries,
+        &mut totals.keys,
+        &mut totals.bytes,
+    ] {
         *number = value.try_get_u64().ok()?;
     }
     totals.due = Stamp(value.try_get_u64().ok()?);

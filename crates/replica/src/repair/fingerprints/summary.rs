@@ -17,7 +17,7 @@ pub struct Totals {
     pub entries: u64,
     /// The records that have a value.
     pub keys: u64,
-    /// Those of them that have a TTL. After an upgrade it can be too high until the next scan.
+    /// Those of them that have a TTL.
     pub expiring: u64,
     /// The bytes of the keys and values of the records that have a value.
     pub bytes: u64,

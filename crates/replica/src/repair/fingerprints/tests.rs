@@ -226,24 +226,24 @@ fn a_long_journal_is_replaced_by_the_summaries_that_changed() {
 }
 
 #[test]
-fn summaries_of_an_older_release_are_used_once_and_converted() {
-    for converts in [false, true] {
-        let mut node = Node::indexed();
-        node.checkpoint(usize::MAX);
-        let mut batch = vec![layout::delete_all()];
-        for (key, value) in node.store.entries(Family::Notes) {
-            let key = [b"Rf", &PARTITIONS.to_be_bytes()[..], &key[3..]].concat();
-            let value = seal(value[20..value.len() - 4].to_vec());
-            batch.push(Change::Put(Family::Notes, key.into(), value));
-        }
-        node.store.write(batch).unwrap();
-        assert_eq!(node.restart().len(), 4);
-        node.write(1);
-        while converts && node.fingerprints.needs_checkpoint() {
-            node.checkpoint(1);
-        }
-        assert_eq!(node.restart().len(), if converts { 4 } else { 0 });
+fn summaries_of_a_release_before_0_5_are_deleted_and_a_scan_replaces_them() {
+    let mut node = Node::indexed();
+    node.checkpoint(usize::MAX);
+    let records = node.store.entries(Family::Records);
+    let mut batch = vec![layout::delete_all()];
+    for (key, value) in node.store.entries(Family::Notes) {
+        let key = [b"Rf", &PARTITIONS.to_be_bytes()[..], &key[3..]].concat();
+        let value = seal(value[20..value.len() - 4].to_vec());
+        batch.push(Change::Put(Family::Notes, key.into(), value));
     }
+    node.store.write(batch).unwrap();
+    assert!(node.restart().is_empty());
+    assert_eq!(node.store.entries(Family::Notes), []);
+    assert_eq!(node.store.entries(Family::Records), records);
+
+    (0..PARTITIONS).for_each(|partition| node.scan(partition, PARTITIONS));
+    node.write(1);
+    assert_eq!(node.restart(), [0, 1, 2, 3]);
 }
 
 #[test]
