@@ -220,12 +220,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-1"}
-        values: 0+60x20
-      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-2"}
+      - series: annulet_region_lag_seconds{job="annulet",instance="kv-2",to_region="us"}
         values: 0 60 120 0x20
-      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-3"}
-        values: 0+60x20
       - series: annulet_region_lag_seconds{job="annulet",instance="kv-3",to_region="us"}
         values: 0+60x20
       - series: annulet_region_lag_seconds{job="annulet",instance="kv-3",to_region="ap"}
@@ -235,10 +231,6 @@ tests:
       - alertname: AnnuletForwardingLag
         eval_time: 8m
         exp_alerts:
-          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
-            exp_annotations:
-              summary: kv-1 is over a minute behind with writes for another region.
-              runbook: docs/operations/regions.md#forwarding
           - exp_labels: { severity: warning, job: annulet, instance: kv-3, to_region: us }
             exp_annotations:
               summary: kv-3 is over a minute behind with writes for us.

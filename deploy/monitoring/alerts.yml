@@ -111,17 +111,14 @@ groups:
           summary: 'The disk of {{ $labels.instance }} often takes over a second for a sync.'
           runbook: docs/operations/troubleshooting.md#slow-disk
 
-      # Nodes before 0.5.0 do not name the region.
       - alert: AnnuletForwardingLag
-        expr: >
-          annulet_region_lag_seconds > 60
-          or ignoring (to_region) annulet_forwarding_lag_seconds > 60
+        expr: annulet_region_lag_seconds > 60
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: >-
             {{ $labels.instance }} is over a minute behind with writes for
-            {{ or $labels.to_region "another region" }}.
+            {{ $labels.to_region }}.
           runbook: docs/operations/regions.md#forwarding
 
       - alert: AnnuletWriteStalls

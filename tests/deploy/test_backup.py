@@ -235,18 +235,6 @@ def test_fencing_tokens_keep_growing(new_cluster, tmp_path):
         assert lock.token > old
 
 
-def test_older_servers_can_be_restored_into_and_backed_up(
-    current, s3, saved, expected, new_cluster, tmp_path
-):
-    old = new_cluster("old", build=current.released("0.1.0"))
-    old.build = current
-    run(old, "restore", "s3://backups/whole", endpoint=s3.endpoint)
-    run(old, "backup", tmp_path / "backup")
-    target = new_cluster("target")
-    run(target, "restore", tmp_path / "backup")
-    assert contents(target) == expected
-
-
 def test_s3_errors_give_the_reason_and_no_secret(source, s3):
     for location, wrong, why in [
         ("backups/a", {"AWS_SECRET_ACCESS_KEY": "a-wrong-secret"}, "SignatureDoesNotMatch"),

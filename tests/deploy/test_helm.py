@@ -172,11 +172,8 @@ def test_every_backup_value_renders(render):
         assert ("--resume" in container["args"]) == (task == "backup")
 
 
-def test_the_floor_is_set_by_default_and_an_older_image_gets_no_flag_that_it_lacks(render):
-    backup = EVERY_BACKUP_VALUE | {"keepLast": None}
-    for tag, is_known in [("0.10.0", True), ("0.6.0", False)]:
-        text = str(render({"backup": backup, "image": {"tag": tag}}))
-        assert ("--keep-last=7" in text, "--verify" in text) == (is_known, is_known)
+def test_the_floor_is_set_by_default(render):
+    assert "--keep-last=7" in str(render({"backup": EVERY_BACKUP_VALUE | {"keepLast": None}}))
 
 
 def test_the_backup_pods_of_a_long_release_name_have_valid_host_names(tool, yaml):

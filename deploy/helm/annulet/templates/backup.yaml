@@ -5,8 +5,6 @@
 {{- $root := trimSuffix "/" $backup.destination }}
 {{- $shards := $backup.shards | default 1 | int }}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion | toString }}
-{{- /* Releases before 0.7.0 refuse --verify and --keep-last. */}}
-{{- $isCurrent := not (regexMatch "^v?0\\.[0-6]\\." $tag) }}
 {{- range $task := ternary (list "backup" "prune") (list "backup") (not (empty $backup.keep)) }}
 {{- $isBackup := eq $task "backup" }}
 ---
@@ -82,9 +80,7 @@ spec:
                 # and the Job would succeed with shards missing. The deadline limits the age.
                 - --resume
                 {{- end }}
-                {{- if $isCurrent }}
                 - --verify
-                {{- end }}
                 {{- with $backup.fullEvery }}
                 - --full-every={{ . }}
                 {{- end }}
@@ -98,9 +94,7 @@ spec:
                 - prune
                 - {{ quote $root }}
                 - --keep={{ $backup.keep }}
-                {{- if $isCurrent }}
                 - --keep-last={{ dig "keepLast" 7 $backup | int }}
-                {{- end }}
                 - --unfinished
                 {{- end }}
                 {{- if $backup.instanceCredentials }}
