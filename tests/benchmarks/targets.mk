@@ -3,7 +3,7 @@
 ##@ Benchmark
 
 # Every benchmark links the native libraries that ship, whichever profile it uses.
-ifneq ($(filter bench% soak scale% dist-cli release-cli tune-cli,$(MAKECMDGOALS)),)
+ifneq ($(filter bench% scale% dist-cli release-cli tune-cli,$(MAKECMDGOALS)),)
 NATIVE := full
 endif
 
@@ -31,15 +31,8 @@ tune-cli: rocksdb ## The same for speed work, into target/tune/annulet; benchmar
 # Each word of CASES is GROUP or GROUP/CASE. Any other word is a case of `compare`.
 BENCH_GROUPS := compare redis requests cache cold steady maintenance regions backup overload \
     contended memory
-# `make bench-GROUP CASES=CASE` is an alias. SUITES, SIZES and LANGUAGES are other names for CASES.
-ALIASES := $(addprefix bench-,$(BENCH_GROUPS))
-ALIASED := $(patsubst bench-%,%,$(filter $(ALIASES),$(MAKECMDGOALS)))
-WORDS := $(or $(CASES),$(SUITES),$(SIZES),$(LANGUAGES))
 qualify = $(if $(filter $(BENCH_GROUPS),$(1))$(findstring /,$(1)),,compare/)$(1)
-NAMED := $(or $(foreach group,$(ALIASED),$(or $(addprefix $(group)/,$(WORDS)),$(group))), \
-    $(foreach word,$(WORDS),$(call qualify,$(word))),compare)
-# Former cases run their successors.
-NAMED := $(patsubst compare/copy,maintenance/join,$(patsubst cache/evict-%,steady/cache,$(NAMED)))
+NAMED := $(or $(foreach word,$(CASES),$(call qualify,$(word))),compare)
 NAMED_GROUPS := $(foreach word,$(NAMED),$(firstword $(subst /, ,$(word))))
 ifneq ($(and $(filter bench,$(MAKECMDGOALS)),$(filter-out $(BENCH_GROUPS),$(NAMED_GROUPS))),)
 $(error CASES must name groups of: $(BENCH_GROUPS))
@@ -49,9 +42,9 @@ cases = $(if $(filter $(1),$(NAMED)),,$(patsubst $(1)/%,%,$(filter $(1)/%,$(NAME
 # $(call includes,GROUP,CASE)
 includes = $(filter $(2),$(or $(call cases,$(1)),$(2)))
 
-.PHONY: bench $(ALIASES) $(addprefix measure-,$(BENCH_GROUPS))
+.PHONY: bench $(addprefix measure-,$(BENCH_GROUPS))
 bench: ## Compare with other stores, or run CASES="steady/ttl cold"; see tests/benchmarks/README.md
-bench $(ALIASES): $(addprefix measure-,$(NAMED_GROUPS))
+bench: $(addprefix measure-,$(NAMED_GROUPS))
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in the Makefile is that of `make fuzz`.
@@ -124,9 +117,7 @@ ifneq ($(call includes,memory,swift),)
 endif
 	@LANGUAGES='$(call cases,memory)' $(COMPARE).leaks
 
-.PHONY: soak scale scale-processes
-soak:
-	$(MAKE) bench CASES=steady/sessions
+.PHONY: scale scale-processes
 scale: ## The planner and the simulated control plane with up to 50,000 servers
 	cargo bench --profile $(BUILD) -p annulet-ring -p annulet-simulator --bench scale --bench control
 scale-processes: programs ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB

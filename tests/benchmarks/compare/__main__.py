@@ -28,7 +28,7 @@ def main() -> int:
         return present(Results.load(path), path)
     rows = select(settings)
     if not rows:
-        raise BenchError(f"ROWS={settings.rows!r} matches no row of the chosen SUITES and STORES")
+        raise BenchError(f"ROWS={settings.rows!r} matches no row of the chosen CASES and STORES")
     if options.list:
         print(*(row.name for row in rows), sep="\n")
         return 0
