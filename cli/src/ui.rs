@@ -1,4 +1,4 @@
-//! `annulet ui`: a read-only web dashboard on loopback. See docs/operations/dashboard.md.
+//! `annulet ui`: a read-only web dashboard on loopback. See docs/operations/status.md.
 //!
 //! - `poller`: asks the nodes, once for all browsers; `metrics`: parses their metrics
 //! - `traffic`: rates and latencies; `snapshot`: the documents that the page shows

@@ -5,7 +5,7 @@
 //! a newer state of its store reports that, and the node exits. Sometimes it is restarted unchanged
 //! and must be rejected again. Finally it is replaced, as after a disk loss.
 //!
-//! Two cases go undetected, as `docs/operations/data-directory.md` describes, and no guarantee
+//! Two cases go undetected, as `docs/operations/crash-recovery.md` describes, and no guarantee
 //! holds after them. The first is a copy too recent to be distinguished from the newest data; the
 //! simulator never restores one. The second is that no peer that saw the newer state is reachable
 //! before the node starts serving; the run ends there.
