@@ -7,7 +7,7 @@ import Foundation
 ///
 /// ```swift
 /// do {
-///     try await flags.putIfVersion("dark", Data("on".utf8), version)
+///     try await flags.put("dark", "on", ifVersion: version)
 /// } catch let error as AnnuletError where error.kind == .conflict {
 ///     // Another client changed the key: read it again.
 /// }

@@ -299,16 +299,6 @@ public final class Bucket: Sendable {
         _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration? = nil,
         expiresAt: Date? = nil, keepTTL: Bool = false, timeout: Duration? = nil
     ) async throws -> Written {
-        try await putIfVersion(
-            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: keepTTL, timeout: timeout)
-    }
-
-    /// The earlier name of `put(_:_:ifVersion:ttl:expiresAt:keepTTL:timeout:)`.
-    @discardableResult
-    public func putIfVersion(
-        _ key: some Key, _ value: Data, _ version: String, ttl: Duration? = nil,
-        expiresAt: Date? = nil, keepTTL: Bool = false, timeout: Duration? = nil
-    ) async throws -> Written {
         let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt, keepTTL: keepTTL))
         try checkFits([key.count, value.count], outcome: .notApplied)
         let written = try await run {
@@ -519,41 +509,6 @@ public final class Bucket: Sendable {
     /// `level` is `quorum`, the default, or `localQuorum`, which uses only the client's region.
     public func watch(_ key: some Key, level: Level? = nil) -> Watch {
         Watch(native, key: key.keyBytes, level: level)
-    }
-}
-
-// The signatures of earlier versions, for protocol conformances and references that name them in
-// full.
-extension Bucket {
-    /// A compare-and-set that replaces the expiry time.
-    @discardableResult
-    public func put(
-        _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration?, expiresAt: Date?,
-        timeout: Duration?
-    ) async throws -> Written {
-        try await putIfVersion(
-            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout)
-    }
-
-    /// A compare-and-set that replaces the expiry time.
-    @discardableResult
-    public func putIfVersion(
-        _ key: some Key, _ value: Data, _ version: String, ttl: Duration?, expiresAt: Date?,
-        timeout: Duration?
-    ) async throws -> Written {
-        try await putIfVersion(
-            key, value, version, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout)
-    }
-
-    /// An update that replaces the expiry time.
-    @discardableResult
-    public func update(
-        _ key: some Key, ttl: Duration?, expiresAt: Date?, timeout: Duration?,
-        isolation: isolated (any Actor)?, _ change: (Data?) async throws -> Data?
-    ) async throws -> Written? {
-        try await update(
-            key, ttl: ttl, expiresAt: expiresAt, keepTTL: false, timeout: timeout,
-            isolation: isolation, change)
     }
 }
 

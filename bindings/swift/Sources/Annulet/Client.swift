@@ -224,68 +224,6 @@ public final class Client: Sendable {
     }
 }
 
-// The signatures of earlier versions, for protocol conformances and references that name them in
-// full.
-extension Client {
-    /// Creates a bucket that must not exist yet.
-    @discardableResult
-    public func createBucket(
-        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
-        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?, maxBytes: Int?,
-        evict: Bool?, cache: Int?, regions: [String]?
-    ) async throws -> BucketPolicy {
-        try await createBucket(
-            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
-            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: maxBytes,
-            evict: evict, cache: cache, regions: regions, ifAbsent: false)
-    }
-
-    /// Creates a bucket without a size limit.
-    @discardableResult
-    public func createBucket(
-        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
-        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?
-    ) async throws -> BucketPolicy {
-        try await createBucket(
-            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
-            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: nil)
-    }
-
-    /// Changes a bucket's policy, and keeps its size limit.
-    @discardableResult
-    public func setBucket(
-        _ name: String, readLevel: Level?, writeLevel: Level?, ttl: Duration?, grace: Duration?
-    ) async throws -> BucketPolicy {
-        try await setBucket(
-            name, readLevel: readLevel, writeLevel: writeLevel, ttl: ttl, grace: grace,
-            maxBytes: nil)
-    }
-
-    /// Creates a bucket that is stored in every region.
-    @discardableResult
-    public func createBucket(
-        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
-        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?, maxBytes: Int?,
-        evict: Bool?, cache: Int?
-    ) async throws -> BucketPolicy {
-        try await createBucket(
-            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
-            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: maxBytes,
-            evict: evict, cache: cache, regions: nil)
-    }
-
-    /// Changes a bucket's policy, and keeps its home regions.
-    @discardableResult
-    public func setBucket(
-        _ name: String, readLevel: Level?, writeLevel: Level?, ttl: Duration?, grace: Duration?,
-        maxBytes: Int?, evict: Bool?
-    ) async throws -> BucketPolicy {
-        try await setBucket(
-            name, readLevel: readLevel, writeLevel: writeLevel, ttl: ttl, grace: grace,
-            maxBytes: maxBytes, evict: evict, regions: nil)
-    }
-}
-
 /// Provides read-your-writes and monotonic reads at every consistency level.
 ///
 /// If no reachable replica is recent enough, a read throws `unavailable` instead of returning older

@@ -61,17 +61,6 @@ extension Bucket {
             key, encoder.encode(value), ttl: ttl, expiresAt: expiresAt, context: context,
             level: level, timeout: timeout)
     }
-
-    /// The earlier name of ``putJSON(_:_:ttl:expiresAt:context:level:timeout:)``.
-    @discardableResult
-    public func putJson(
-        _ key: some Key, _ value: some Encodable, ttl: Duration? = nil, expiresAt: Date? = nil,
-        context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
-    ) async throws -> Written {
-        try await putJSON(
-            key, value, ttl: ttl, expiresAt: expiresAt, context: context, level: level,
-            timeout: timeout)
-    }
 }
 
 extension Entry {

@@ -63,15 +63,3 @@ private func connected() async throws -> Client {
     }
     await #expect(throws: CancellationError.self) { try await cancelled.value }
 }
-
-@Test func theSignaturesWithoutSizeLimitsStillWork() async throws {
-    let client = try await connected()
-    let create =
-        client.createBucket(_:mode:replicas:durability:readLevel:writeLevel:ttl:merge:grace:)
-    let change = client.setBucket(_:readLevel:writeLevel:ttl:grace:)
-    _ = try await create("swift-released", .siblings, nil, nil, nil, nil, nil, nil, nil)
-    let policy = try await change("swift-released", .one, nil, nil, nil)
-    #expect(policy.mode == .siblings)
-    #expect(policy.readLevel == .one)
-    try await client.deleteBucket("swift-released")
-}

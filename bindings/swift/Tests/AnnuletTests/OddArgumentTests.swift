@@ -175,7 +175,7 @@ private struct Odd {
         case 4: try await bucket.put(key, value, context: value, level: level, timeout: timeout)
         case 5: try await bucket.delete(key, context: value, level: level, timeout: timeout)
         case 6: try await bucket.touch(key, ttl: ttl, expiresAt: expiresAt, timeout: timeout)
-        case 7: try await bucket.putIfVersion(key, value, text, ttl: ttl, timeout: timeout)
+        case 7: try await bucket.put(key, value, ifVersion: text, ttl: ttl, timeout: timeout)
         case 8: try await bucket.putIfAbsent(key, value, expiresAt: expiresAt, timeout: timeout)
         case 9: try await bucket.deleteIfVersion(key, text, timeout: timeout)
         case 10: try await bucket.update(key, ttl: ttl, timeout: timeout) { _ in value }

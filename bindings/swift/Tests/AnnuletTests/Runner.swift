@@ -460,7 +460,7 @@ actor Runner {
             return .parts(["deleted": .number(Double(deleted))])
         case "put_json":
             let strings = (step["json"]?.list ?? []).compactMap(\.text)
-            return .written(try await bucket.putJson(key(step), strings, ttl: ttl))
+            return .written(try await bucket.putJSON(key(step), strings, ttl: ttl))
         case "get_text":
             return .parts(["text": Part(try await bucket.get(key(step))?.text())])
         case "get_json":
@@ -481,9 +481,9 @@ actor Runner {
         switch action {
         case "put_if_version":
             return .written(
-                try await bucket.putIfVersion(
-                    key(step), stored(step), word(step, "version"), ttl: ttl, expiresAt: expiresAt,
-                    keepTTL: keepTTL, timeout: timeout))
+                try await bucket.put(
+                    key(step), stored(step), ifVersion: word(step, "version"), ttl: ttl,
+                    expiresAt: expiresAt, keepTTL: keepTTL, timeout: timeout))
         case "put_if_absent":
             return .written(
                 try await bucket.putIfAbsent(

@@ -88,6 +88,7 @@ const LANGUAGES: [Language; 3] = [
         call: |name| match name {
             // UniFFI reserves `close` for releasing a handle.
             "close" => "shutdown(".into(),
+            "put_if_version" => "put(\n        _ key: some Key, _ value: Data, ifVersion".into(),
             "session" => "session()".into(),
             "session_from" => "session(from".into(),
             _ => format!("{}(", camel(name)),
