@@ -1,4 +1,4 @@
-"""The release workflow, and what only its other platforms or a registry need."""
+"""The workflows, and what only GitHub, other platforms or a registry need."""
 
 import json
 import re
@@ -11,7 +11,6 @@ import pytest
 
 from harness import ROOT, execute
 
-WORKFLOW = ROOT / ".github/workflows/release.yml"
 # Prints the linker arguments of the Swift training build on macOS.
 MACOS_ARGUMENTS = """
 import sys, train
@@ -24,8 +23,9 @@ train.train_client(MagicMock(), "swift")
 """
 
 
-def test_actionlint_accepts_the_release_workflow(tool):
-    execute([tool("actionlint"), str(WORKFLOW)])
+@pytest.mark.parametrize("name", ["ci", "release"])
+def test_actionlint_accepts_the_workflow(tool, name):
+    execute([tool("actionlint"), str(ROOT / f".github/workflows/{name}.yml")])
 
 
 def test_a_mach_o_linker_accepts_the_arguments_of_the_training_build():
