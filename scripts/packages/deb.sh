@@ -67,5 +67,6 @@ Description: distributed key-value store
  This package contains the server, its systemd units and the command-line tool.
 CONTROL
 
+# The file's name has no tilde: GitHub would rename the asset, and SHA256SUMS would not match.
 dpkg-deb --root-owner-group -Zxz --build "$tree" \
-    "$dist/annulet_${deb_version}_$architecture.deb" >/dev/null
+    "$dist/annulet_${version}_$architecture.deb" >/dev/null

@@ -21,11 +21,36 @@ def show(words, *_, **__):
 train.execute = show
 train.train_client(MagicMock(), "swift")
 """
+# Stands for the CLI in a Debian package, which needs an ELF binary that writes a man page.
+CLI = """
+#include <unistd.h>
+int main(int count, char **words) {
+    char *script = "[ $1 != man ] || install -D /dev/null $2/annulet.1";
+    return execlp("sh", "sh", "-c", script, words[1], words[2], words[3], NULL);
+}
+"""
 
 
 @pytest.mark.parametrize("name", ["ci", "release"])
 def test_actionlint_accepts_the_workflow(tool, name):
     execute([tool("actionlint"), str(ROOT / f".github/workflows/{name}.yml")])
+
+
+@pytest.mark.skipif(not shutil.which("dpkg-shlibdeps"), reason="builds a Debian package")
+def test_a_pre_release_has_a_tilde_in_its_debian_version_but_not_in_its_file_name(tmp_path):
+    for directory in ["scripts/packages", "deploy/deb", "cli/src/ui/assets/vendor"]:
+        shutil.copytree(ROOT / directory, tmp_path / directory)
+    for name in ["LICENSE", "CHANGELOG.md"]:
+        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / "scripts/licenses.py").symlink_to(shutil.which("true"))
+    (tmp_path / "Cargo.toml").write_text('[workspace.package]\nversion = "1.0.0-rc.1"\n')
+    (tmp_path / "cli.c").write_text(CLI)
+    execute(["cc", "cli.c", "-o", "annulet"], cwd=tmp_path)
+    env = {"PREBUILT_CLI": str(tmp_path / "annulet"), "ANNULET_DIST": str(tmp_path / "dist")}
+    execute([str(tmp_path / "scripts/packages/deb.sh")], env)
+    (package,) = (tmp_path / "dist").iterdir()
+    assert re.fullmatch(r"annulet_1\.0\.0-rc\.1_\w+\.deb", package.name)
+    assert execute(["dpkg-deb", "--field", str(package), "Version"]).stdout == "1.0.0~rc.1\n"
 
 
 def test_a_mach_o_linker_accepts_the_arguments_of_the_training_build():
