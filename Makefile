@@ -17,20 +17,20 @@ FIXTURE := $(BUILT)/annulet-fixture
 export PYO3_BUILD_EXTENSION_MODULE := 1
 export PYO3_NO_PYTHON := 1
 
-# `quick`, its two parts `first` and `rest`, or `long`. Every stage reads it, so
+# `short`, its two parts `first` and `rest`, or `long`. Every stage reads it, so
 # `make test-cluster TIER=long` runs one stage in full.
-TIER ?= quick
+TIER ?= short
 export TIER
-ifneq ($(filter-out first rest quick long,$(TIER))$(words $(TIER)),1)
-$(error TIER must be first, rest, quick or long, not '$(TIER)')
+ifneq ($(filter-out first rest short long,$(TIER))$(words $(TIER)),1)
+$(error TIER must be first, rest, short or long, not '$(TIER)')
 endif
-# $(call by_tier,QUICK,LONG)
+# $(call by_tier,SHORT,LONG)
 by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 # $(call by_part,FIRST,REST,WHOLE)
 by_part = $(if $(filter first,$(TIER)),$(1),$(if $(filter rest,$(TIER)),$(2),$(3)))
 
 # The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
-# packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
+# packages and benchmarks. `quick` saves their build in the demo, the lints and the short tier.
 NEEDS_FULL := packages optimised test-packages test-deploy test-kubernetes
 NATIVE := $(if $(filter $(NEEDS_FULL),$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
 
@@ -118,7 +118,7 @@ REST := kind(test) & (binary(=program) | binary(=server) | binary(=properties) \
     | $(CLUSTER) & not test(/^conformance::/))
 PART = $(call by_part,& not ($(REST)),& ($(REST)),)
 NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) $(TEST_TARGETS) \
-    --profile $(call by_tier,quick,long --run-ignored all)
+    --profile $(call by_tier,short,long --run-ignored all)
 # ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
 SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster

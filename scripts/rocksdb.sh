@@ -2,7 +2,7 @@
 # Provides RocksDB once per machine, in the cache directory, and prints its ROCKSDB_LIB_DIR.
 #
 #   scripts/rocksdb.sh           the fully optimised archive; link it with ROCKSDB_STATIC=1
-#   scripts/rocksdb.sh --quick   the library of the demo and the quick tests; link it without
+#   scripts/rocksdb.sh --quick   the library of the demo and the short tier; link it without
 #
 #   --instrumented  an archive that writes a GCC profile to its subdirectory `profile`
 #   --optimised     the archive compiled with that profile; see scripts/pgo.sh

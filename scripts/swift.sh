@@ -97,7 +97,7 @@ build | test | run)
     # tests' clusters do.
     mkdir -p "$home"
     export SWIFT_ENV_BIND=$root:$target${ANNULET_SCENE_FOLDERS:+:$ANNULET_SCENE_FOLDERS}
-    # The servers of the quick tier may load RocksDB and its libraries from the cache.
+    # The servers of the short tier may load RocksDB and its libraries from the cache.
     [[ ! -f ${ROCKSDB_LIB_DIR:-}/librocksdb.so ]] || SWIFT_ENV_BIND+=:$(dirname "$ROCKSDB_LIB_DIR")
     # What the tests run.
     export ANNULET_EXAMPLE=$home/swift-sessions/debug/sessions

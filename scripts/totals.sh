@@ -31,6 +31,6 @@ sed $'s/\e\\[[0-9;]*m//g' "$log" | awk -v seconds="$SECONDS" '
 ((code == 0)) || echo "A stage FAILED: see $log."
 case $tier in
 first) echo "That was the first tier. Run the rest with: make test-rest" ;;
-rest | quick) echo "Run the long tier with: make test-long" ;;
+rest | short) echo "Run the long tier with: make test-long" ;;
 esac
 exit "$code"

@@ -9,7 +9,7 @@ fn main() {
     let is_quick = name.starts_with("rocksdb-") && name.ends_with("-quick");
     if is_quick && std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none() {
         println!(
-            "cargo::error=ROCKSDB_LIB_DIR names the RocksDB library of the quick tests. For this \
+            "cargo::error=ROCKSDB_LIB_DIR names the quick build's RocksDB library. For this \
              profile, run: export ROCKSDB_LIB_DIR=$(scripts/rocksdb.sh) ROCKSDB_STATIC=1"
         );
     }

@@ -87,7 +87,7 @@ def rust(build: Build) -> Iterator[str]:
 
 
 def swift(build: Build) -> Iterator[str]:
-    """Public declarations, read from the source because the quick tier has no Swift compiler."""
+    """Public declarations, read from the source because the short tier has no Swift compiler."""
     for path in (build.source / "bindings/swift/Sources/Annulet").glob("*.swift"):
         code = re.sub(r"(?m)^\s*//.*\n", "", path.read_text())
         # The enclosing declarations: indentation, name, and `public enum` or the like.

@@ -45,7 +45,7 @@ ROWS = "#nodes tbody tr"
 
 @pytest.fixture(scope="module")
 def playwright():
-    """Playwright's API, which is too large to be among the tools of the quick tests."""
+    """Playwright's API, which is too large to be among the tools of the short tier."""
     home = ROOT / f"target/playwright-{PLAYWRIGHT}"
     if not (home / "installed").exists():
         pip = [sys.executable, "-m", "pip", "install", "--quiet", "--upgrade", "--target", home]

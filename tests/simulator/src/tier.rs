@@ -2,7 +2,7 @@
 //!
 //! | Variable | Effect |
 //! |---|---|
-//! | `TIER` | `first` (default): a few seeds; `quick` or `rest`: enough for coverage; `long`: all |
+//! | `TIER` | `first` (default): a few seeds; `short` or `rest`: enough for coverage; `long`: all |
 //! | `FIRST_SEED` | the first seed, 0 by default; `make test-long` draws one at random |
 //! | `SEEDS` | the number of seeds, whatever the tier |
 //! | `SEED` | this one seed, or the first of `SEEDS` |
@@ -12,24 +12,24 @@ use std::ops::Range;
 /// The seeds of each suite in the first tier, which is not optimised.
 const FEW_SEEDS: u64 = 3;
 
-/// One of two values. The first tier is a part of the quick one.
+/// One of two values. The first tier is a part of the short one.
 ///
 /// # Panics
 /// If `TIER` names no tier.
-pub fn by_tier<T>(quick: T, long: T) -> T {
+pub fn by_tier<T>(short: T, long: T) -> T {
     match std::env::var("TIER").as_deref() {
         Ok("long") => long,
-        Ok("first" | "rest" | "quick") | Err(_) => quick,
-        Ok(other) => panic!("TIER must be first, rest, quick or long, not {other}"),
+        Ok("first" | "rest" | "short") | Err(_) => short,
+        Ok(other) => panic!("TIER must be first, rest, short or long, not {other}"),
     }
 }
 
-/// The seeds to run, for a suite with these counts in the quick and the long tier.
-pub fn seeds(quick: u64, long: u64) -> Range<u64> {
+/// The seeds to run, for a suite with these counts in the short and the long tier.
+pub fn seeds(short: u64, long: u64) -> Range<u64> {
     let first = first_seed();
     let is_first_tier = std::env::var("TIER").map_or(true, |tier| tier == "first");
-    let quick = if is_first_tier { FEW_SEEDS } else { quick };
-    let usual = number("SEED").map_or(by_tier(quick, long), |_| 1);
+    let short = if is_first_tier { FEW_SEEDS } else { short };
+    let usual = number("SEED").map_or(by_tier(short, long), |_| 1);
     first..first.saturating_add(number("SEEDS").unwrap_or(usual))
 }
 
