@@ -7,7 +7,7 @@ use crate::args::Common;
 use crate::confirm::confirm_deletion;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output, units};
-use annulet::admin::{BucketSpec, View};
+use annulet::admin::BucketSpec;
 use annulet::{
     BucketChanges, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level, Merge, Mode, Ttl,
 };
@@ -75,8 +75,8 @@ pub(crate) struct CreateArgs {
     /// Replication factor in each region, 1 to 7; `bucket move` changes it [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
-    /// Store the bucket only in these regions, or `current` for those that exist now. Clients
-    /// before version 0.4 cannot use such a bucket [default: every region]
+    /// Store the bucket only in these regions, or `current` for those that exist now
+    /// [default: every region]
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     regions: Vec<String>,
     /// Default TTL for writes that specify none [default: never]
@@ -250,13 +250,6 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
             report::duration(old_ms),
             report::duration(new_ms)
         ));
-    }
-    let is_pinned = |view: &View| !view.bucket_regions(number).is_empty();
-    if is_pinned(&view) && !is_pinned(&before) && !common.json {
-        output::warning(
-            "clients before version 0.4 no longer see this bucket, and their backups omit it: \
-             upgrade them, or undo this with --regions all",
-        );
     }
     let mut object = report::settings_json(&bucket, &view);
     object["changed"] = true.into();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 impl Client {
     /// Tells one node that this client is about to delete all keys of a bucket, or all with some
-    /// prefix. Nodes before 0.6.0 log nothing. It is for the CLI, and unstable.
+    /// prefix. It is for the CLI, and unstable.
     #[doc(hidden)]
     pub async fn announce_clear(&self, bucket: &str, has_prefix: bool) {
         let view = self.view();

@@ -39,7 +39,7 @@ pub struct Request {
     /// At most [`OPERATIONS_MAX`], as [`Operation::count`] counts them.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub operations: Vec<Operation>,
-    /// Whether it yields to the calls of applications. Nodes before 0.6.0 ignore this.
+    /// Whether it yields to the calls of applications.
     #[serde(default, skip_serializing_if = "is_false")]
     pub bulk: bool,
     /// The intended node. Any other executes nothing, and replies without results. Nodes before

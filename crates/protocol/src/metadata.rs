@@ -414,10 +414,10 @@ pub struct CopiesOver {
     /// The node's disk is filling up, so it should not be assigned more data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_up: bool,
-    /// The node's disk space. Nodes before 0.6.0 omit it.
+    /// The node's disk space.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpace>,
-    /// The node is recovering from a crash, so moves cannot read it. Nodes before 0.6.0 omit it.
+    /// The node is recovering from a crash, so moves cannot read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovers: bool,
     /// The node's progress after bucket moves and deletions.

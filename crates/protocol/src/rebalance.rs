@@ -31,7 +31,7 @@ pub struct StreamRange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u64>,
     /// The fingerprint of the requester's data in the whole partition. If it matches, the stream
-    /// ends without entries. Releases up to 0.3.0 ignore it.
+    /// ends without entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<u64>,
     /// The page's size limit, in bytes. The first entry may exceed it.

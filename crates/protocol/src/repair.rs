@@ -64,9 +64,9 @@ tagged! {
         Fetch(Fetch) = "fetch",
         /// Report the writes that the node has yet to hand off. Any member answers.
         Pending(Ranges) = "pending",
-        /// Report the versions of buckets. Nodes before 0.5.0 refuse it.
+        /// Report the versions of buckets.
         Versions(Buckets) = "versions",
-        /// Confirm that records are stored durably. Nodes before 0.7.0 refuse it.
+        /// Confirm that records are stored durably.
         Confirm(Confirm) = "confirm",
     }
 }
@@ -215,7 +215,7 @@ pub struct RangeState {
     pub purging: bool,
     /// The replica may have lost acknowledged writes or marks, and has not yet recovered them.
     pub recovering: bool,
-    /// The range has 1,024 × 2^`depth` leaves. It is below 32, and 0 on nodes before 0.6.0.
+    /// The range has 1,024 × 2^`depth` leaves. It is below 32.
     pub depth: u8,
 }
 
@@ -224,7 +224,7 @@ pub struct RangeState {
 type PackedState = (Option<u64>, Stamp, u64, u64, u8);
 const PURGING: u8 = 1;
 const RECOVERING: u8 = 1 << 1;
-/// The depth is in the upper five bits of the flags, which older nodes ignore.
+/// The depth is in the upper five bits of the flags.
 const DEPTH_SHIFT: u8 = 3;
 
 impl From<PackedState> for RangeState {
@@ -255,8 +255,7 @@ impl From<RangeState> for PackedState {
 }
 
 /// Asks for the fingerprints of the [`FANOUT`] equal parts of a token range within a partition.
-/// Each part must be a run of whole leaves. Nodes before 0.6.0 divide only a partition, or one of
-/// its parts.
+/// Each part must be a run of whole leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parts {
     /// The bucket's number.
@@ -298,7 +297,7 @@ pub struct Listed {
     /// The storage key at which the page ends. `None`: it extends to the last position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Bytes>,
-    /// The bytes that the replica read for the page. Nodes before 0.6.0 do not report them.
+    /// The bytes that the replica read for the page.
     #[serde(default, skip_serializing_if = "is_default")]
     pub read_bytes: u32,
 }

@@ -25,7 +25,7 @@ pub struct Scan {
     /// For a longer value, return only the header. 0 returns only headers.
     #[serde(default)]
     pub value_bytes_max: u32,
-    /// Only keys that start with this. Nodes of 0.1.0 ignore it, so clients filter again.
+    /// Only keys that start with this.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub prefix: Bytes,
 }

@@ -55,7 +55,7 @@ pub struct StatusReply {
     /// The fields that every release sends.
     #[serde(flatten)]
     pub report: StatusReport,
-    /// Absent from the replies of older nodes.
+    /// The problems that the node reports about itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<NodeHealth>,
 }
@@ -105,7 +105,7 @@ pub struct NodeHealth {
     #[serde(skip_serializing_if = "is_zero")]
     pub forwarding_lag_ms: u64,
     /// What the node has yet to forward to each other region. Empty if that is unknown, as it is
-    /// just after a start and before 0.5.0.
+    /// just after a start.
     #[serde(
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
@@ -124,7 +124,7 @@ pub struct NodeHealth {
     /// in the last tenth of its lifetime and within 30 days of that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_at_ms: Option<u64>,
-    /// The node's disk space. Nodes before 0.6.0 omit it.
+    /// The node's disk space.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpace>,
     /// Up to 64 of the peers that do not answer the node's heartbeats, sorted by id.

@@ -31,7 +31,7 @@ pub struct TopKeys {
     pub largest: Vec<KeyUsage>,
     /// Whether `largest` covers every record of the node.
     pub is_complete: bool,
-    /// The busiest buckets, in descending order. Nodes before 0.6.0 report none.
+    /// The busiest buckets, in descending order.
     #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<RequestLoad>,

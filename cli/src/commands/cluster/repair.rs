@@ -156,8 +156,8 @@ const PROBLEMS: [(RepairState, &str, Option<&str>); 4] = [
     ),
     (
         RepairState::Unsupported,
-        "too old to repair",
-        Some("upgrade the old nodes"),
+        "rejected the request",
+        Some("run the same release on the nodes and here"),
     ),
     (RepairState::Restarted, "restarted during the repair", None),
     (

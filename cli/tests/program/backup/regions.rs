@@ -26,8 +26,7 @@ fn a_bucket_is_homed_or_pinned_but_never_moved() {
     }
     let plan = object(&dev, "cluster plan --join z:1:ap");
     assert_eq!(plan["slowed_strong_buckets"], json!(["b"]));
-    let pinned = run(&dev, "bucket set b --regions current").expect(0);
-    assert!(pinned.stderr.contains("before version 0.4"), "{pinned:?}");
+    run(&dev, "bucket set b --regions current").expect(0);
     let plan = object(&dev, "cluster plan --join z:1:ap");
     assert_eq!(plan["slowed_strong_buckets"], json!([]));
 

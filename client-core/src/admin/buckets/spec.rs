@@ -64,7 +64,7 @@ pub struct BucketSpec {
     pub grace: Option<Duration>,
     /// The home regions: the bucket is stored only there, and clients of any region can use it.
     /// `["current"]` selects the regions that the cluster has now. The default is every region,
-    /// including future ones. Clients before version 0.4 cannot use a bucket with home regions.
+    /// including future ones.
     pub regions: Vec<String>,
 }
 

@@ -101,7 +101,7 @@ impl Part {
         }
     }
 
-    /// Keeps only the keys that start with `prefix`. Older nodes return all keys.
+    /// Keeps only the keys that start with `prefix`. A page may have been requested without it.
     #[must_use]
     pub fn with_prefix(mut self, prefix: Bytes) -> Self {
         self.found.retain(|_, one| one.key().starts_with(&prefix));

@@ -34,7 +34,7 @@ pub struct RepairReport {
     /// The progress of the latest full repair since the node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_repair: Option<FullRepair>,
-    /// The node's background workers. Nodes before 0.6.0 report none.
+    /// The node's background workers.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",

@@ -1,9 +1,7 @@
-//! The encoding of a view, which hides from older clients the buckets that they would misplace.
+//! The encoding of a view, on the wire and in checkpoints and view caches.
 //!
-//! An older client ignores unknown fields. Before 0.4 it would count the replicas of a bucket with
-//! home regions in every region, and send values there. Up to 0.4 it would count quorums of a
-//! moving bucket in one layout. Such a bucket is therefore encoded with all its settings in
-//! `homed_buckets` or `moving_bucket`, and does not exist for that client.
+//! A bucket with home regions is encoded with all its settings in `homed_buckets`, and a moving one
+//! in `moving_bucket`, instead of in `buckets`. Stored views have this form, so it cannot change.
 
 use super::{Members, Tip, View};
 use crate::bounded;

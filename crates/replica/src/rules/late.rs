@@ -157,7 +157,7 @@ pub(super) fn refuse(
     if closed.millis() > context.now_ms {
         let why = format!(
             "the key's range is closed for another {} ms, because the nodes' clocks were ahead or \
-             are now behind: check the clocks, and put the value with a client of 0.3.0 or later",
+             are now behind: check the clocks, and put the value again",
             closed.millis() - context.now_ms
         );
         return Refusal {

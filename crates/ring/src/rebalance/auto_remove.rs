@@ -144,8 +144,8 @@ impl Decision {
     }
 }
 
-/// A disk for every member. One that has not reported its disk, as nodes before 0.6.0 do not, gets
-/// a part of its zone's totals. An unreachable one holds as much, but has no free space.
+/// A disk for every member. One that has not reported its disk gets a part of its zone's totals.
+/// An unreachable one holds as much, but has no free space.
 fn all_disks(view: &View, summary: &ClusterSummary, reported: &Disks) -> Disks {
     let zones = summary.zones.iter();
     let zones: BTreeMap<_, _> = zones.map(|one| ((&one.region, &one.zone), one)).collect();

@@ -204,7 +204,6 @@ async fn refusals_store_nothing_and_name_the_quota_while_a_node_is_down() {
         let error = bucket.put(format!("new{number}"), PAGE).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Overloaded, "{error}");
         assert_eq!(error.reason(), Some(annulet::Reason::Quota));
-        // CLIs before 0.6.0 match this sentence.
         let named = format!("bucket `{}` has reached its quota", bucket.name());
         assert!(error.message().starts_with(&named), "{error}");
     }

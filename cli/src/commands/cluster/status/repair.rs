@@ -156,7 +156,7 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
         ),
         Cause::ClosedInFuture => (
             "ranges are closed in the future",
-            "until that time, only clients of 0.3.0 or later can write to all of them",
+            "it resumes when that time has come",
         ),
         Cause::Settling => (
             "replicas started or returned recently",

@@ -1,7 +1,7 @@
 //! Compares the records of a round with one digest for each bucket.
 //!
 //! A replica answers from one range read, which bypasses the caches of its clients. A record that
-//! it does not confirm is then compared by key, so a refusal or an older node only costs time.
+//! it does not confirm is then compared by key, so a refusal only costs time.
 
 use crate::rebalance::entry::StreamedEntry;
 use crate::repair::digest::Digest;

@@ -82,7 +82,7 @@ impl Inquiries {
     }
 
     pub(super) fn handle(&mut self, asked: Asked, outcome: Outcome, now_ms: u64) {
-        // A node that is down or runs an older version fails at once, and has no reads.
+        // A node that is down fails at once, and has no reads.
         if matches!(outcome, Outcome::Failed(_)) && now_ms >= asked.deadline_ms {
             self.silent.insert(asked.peer, false);
         } else {

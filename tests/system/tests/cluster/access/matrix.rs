@@ -103,7 +103,6 @@ fn senders(operation: &Operation) -> &'static str {
 }
 
 fn is_forbidden(answer: &Answer) -> bool {
-    // Gateways before 0.6.0 match the first two.
     let sentences = [
         "does not permit access to bucket",
         "permits only reading",
