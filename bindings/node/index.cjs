@@ -469,8 +469,8 @@ class Client {
   }
 
   moveBucket(name, given) {
-    return run(moving, given, read.nothing, (id, { replicas, regions, clientsUpgraded }) =>
-      this.#native.moveBucket(port, id, words('a name', name), replicas, regions, clientsUpgraded),
+    return run(moving, given, read.nothing, (id, { replicas, regions }) =>
+      this.#native.moveBucket(port, id, words('a name', name), replicas, regions),
     )
   }
 

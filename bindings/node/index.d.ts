@@ -398,10 +398,7 @@ export interface MoveBucketOptions extends CallOptions {
   replicas?: number | undefined
   /** The new home regions, or `['current']`. `['all']` or `[]` means every region. */
   regions?: readonly string[] | undefined
-  /**
-   * Must be `true`. It confirms that no client up to version 0.4 needs the bucket. Such clients do
-   * not see it while it moves, and their backups omit it.
-   */
+  /** It has no effect. */
   clientsUpgraded?: boolean | undefined
 }
 

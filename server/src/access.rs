@@ -88,7 +88,6 @@ impl Scope {
             return Some(Refusal::new(kind, why));
         };
         let name = &bucket.name;
-        // Gateways before 0.6.0 match these sentences.
         let why = if covers(&self.write, name) {
             return None;
         } else if !covers(&self.read, name) {

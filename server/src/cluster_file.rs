@@ -46,9 +46,8 @@ pub struct ClusterFile {
     /// The maximum replication factor per region, 1 to 7.
     #[serde(default = "default_list_length")]
     pub list_length: u8,
-    /// The highest feature level that this node reports. It is not part of the view. At 1 no epoch
-    /// raises the level, so the file stays editable and older nodes can join, but nothing is
-    /// purged.
+    /// The highest feature level that this node reports, but never less than the lowest at which it
+    /// serves. It is not part of the view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level_max: Option<u32>,
     /// The nodes.

@@ -93,7 +93,7 @@ pub(crate) struct Metadata {
     pub(crate) shortages: space::Shortages,
     /// Whether the startup heartbeats are done, and no peer reported this node's store as lost.
     introduced: watch::Sender<bool>,
-    /// Whether peers have been asked for newer epochs since startup.
+    /// See [`Self::has_begun`].
     begun: watch::Sender<bool>,
     ended: OnceLock<Ended>,
 }
@@ -169,7 +169,8 @@ impl Metadata {
         self.recovering.load(Ordering::Acquire)
     }
 
-    /// Whether peers have been asked for newer epochs since startup.
+    /// Whether peers have been asked for newer epochs since startup, and the cluster is at a
+    /// feature level at which this node serves.
     pub(crate) fn has_begun(&self) -> bool {
         *self.begun.borrow()
     }
@@ -208,17 +209,20 @@ pub(crate) async fn run(state: Arc<State>) {
     if resync::run(&state).await.is_err() {
         return;
     }
-    // The last node to start has heard all others, so a cluster that is ready has its level.
-    let gossip = gossip::run(&state);
-    features::try_raise(&state).await;
-    state.metadata.begun.send_replace(true);
+    let serving = async {
+        features::await_minimum(&state).await;
+        state.metadata.begun.send_replace(true);
+        tokio::join!(
+            auto_remove::run(&state),
+            reconcile::run(&state),
+            space::run(&state)
+        )
+    };
     tokio::join!(
+        serving,
         finish(&state),
-        gossip,
-        auto_remove::run(&state),
+        gossip::run(&state),
         features::run(&state),
-        reconcile::run(&state),
-        space::run(&state),
         membership::run(&state)
     );
 }

@@ -32,7 +32,7 @@ use crate::pipeline::Failed;
 use crate::random;
 use crate::state::State;
 use annulet_protocol::codec;
-use annulet_protocol::ids::{EpochHash, NodeId};
+use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::Heartbeat;
 use annulet_protocol::time::Sample;
@@ -196,12 +196,7 @@ impl Peers {
     /// Addresses are ignored, because they may differ while a node moves.
     pub(crate) fn compare(&self, theirs: &Heartbeat, ours: &Heartbeat) -> bool {
         let same = theirs.epoch == ours.epoch && theirs.generation == ours.generation;
-        let disagrees = if theirs.hash == EpochHash::default() {
-            // The peer predates the metadata log.
-            same && theirs.view_digest != ours.view_digest
-        } else {
-            same && theirs.hash != ours.hash
-        };
+        let disagrees = same && theirs.hash != ours.hash;
         if disagrees && self.may_warn() {
             tracing::error!(
                 peer = %theirs.node,

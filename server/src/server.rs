@@ -130,7 +130,7 @@ impl Server {
         let membership = Membership::of(&config, directory.identity(), &view);
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
         tls.set_revoked(view.revoked());
-        let ranges = open_ranges(&mut directory, &*engine, &view)?;
+        let ranges = open_ranges(&mut directory, &*engine)?;
         let listener = port.into_listener(&config).await?;
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
@@ -439,16 +439,12 @@ fn suspect_metadata(suspicion: Suspicion, engine: &dyn Engine) -> Result<(), Ser
 
 /// Marks the ranges that may have lost writes for recovery. The store then holds all that must be
 /// recovered, so the data directory forgets why.
-fn open_ranges(
-    directory: &mut DataDirectory,
-    engine: &dyn Engine,
-    view: &View,
-) -> Result<Ranges, ServerError> {
+fn open_ranges(directory: &mut DataDirectory, engine: &dyn Engine) -> Result<Ranges, ServerError> {
     let Suspicion {
         torn_tail,
         unclean_stop,
     } = directory.suspicion();
-    let ranges = Ranges::open(engine, Loss::after(torn_tail, unclean_stop, view));
+    let ranges = Ranges::open(engine, Loss::after(torn_tail, unclean_stop));
     let ranges = ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     directory.clear_suspicion()?;
     Ok(ranges)

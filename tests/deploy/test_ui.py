@@ -195,7 +195,7 @@ def test_a_bucket_move_shows_its_progress(
 
             # While node 3 is down, only partitions that drop it can switch, and no erasure ends.
             cluster.kill(3)
-            cluster.cli("bucket", "move", MARKUP, "--replicas=2", "--clients-upgraded", "--no-wait")
+            cluster.cli("bucket", "move", MARKUP, "--replicas=2", "--no-wait")
             cluster.cli("bucket", "erase", "--no-wait")
             moving = re.escape(f"bucket {MARKUP} is moving to 2 replicas in every region")
             copying = re.compile(rf"^{moving}: \d+ of 256 partitions left$")

@@ -195,13 +195,8 @@ impl Client {
         name: String,
         replicas: Option<i64>,
         regions: Option<Vec<String>>,
-        clients_upgraded: bool,
     ) {
-        let options = BucketMoveOptions {
-            replicas,
-            regions,
-            clients_upgraded,
-        };
+        let options = BucketMoveOptions { replicas, regions };
         port.begin(id, self.client.move_bucket(name, options));
     }
 

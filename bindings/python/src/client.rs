@@ -185,12 +185,10 @@ impl Client {
         name: String,
         replicas: Option<SaturatingInt>,
         regions: Option<Vec<String>>,
-        clients_upgraded: bool,
     ) -> Operation {
         let options = BucketMoveOptions {
             replicas: replicas.map(|replicas| replicas.0),
             regions,
-            clients_upgraded,
         };
         Operation::new(self.client.move_bucket(name, options))
     }

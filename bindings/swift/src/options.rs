@@ -134,7 +134,6 @@ pub(crate) struct BucketChanges {
 pub(crate) struct BucketMoveOptions {
     replicas: Option<i64>,
     regions: Option<Vec<String>>,
-    clients_upgraded: bool,
 }
 
 /// A key and value of a multi-put.
@@ -244,7 +243,6 @@ impl From<BucketMoveOptions> for facade::BucketMoveOptions {
         Self {
             replicas: options.replicas,
             regions: options.regions,
-            clients_upgraded: options.clients_upgraded,
         }
     }
 }

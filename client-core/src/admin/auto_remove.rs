@@ -3,7 +3,6 @@
 use crate::client::Client;
 use annulet_coordinator::Result;
 use annulet_protocol::auto_remove::{SetAutoRemove, SetMaintenance};
-use annulet_protocol::features::AUTO_REMOVE;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::members::MemberCommand;
 use std::time::Duration;
@@ -38,7 +37,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::set_member`]. Also `InvalidInput` below feature level 2, or if a
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if a
     /// setting is out of range.
     pub async fn set_auto_remove(&self, changes: &AutoRemoveChanges) -> Result<()> {
         // On the wire 0 means off, so a tiny delay must not be rounded to that.
@@ -47,8 +46,8 @@ impl Client {
             after_ms: changes.after.map(|after| after.map_or(0, ms)),
             unreachable_percent_max: changes.unreachable_percent_max,
         };
-        self.change_auto_remove(MemberCommand::AutoRemove(set))
-            .await
+        let command = MemberCommand::AutoRemove(set);
+        self.change_member(command).await.map(drop)
     }
 
     /// Exempts a node from automatic removal, or ends its exemption. It does not stop a
@@ -67,15 +66,10 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::set_member`]. Also `InvalidInput` below feature level 2, or if 16,384
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if 16,384
     /// nodes are in maintenance already.
     pub async fn set_maintenance(&self, id: NodeId, on: bool) -> Result<()> {
         let command = MemberCommand::Maintenance(SetMaintenance { id, on });
-        self.change_auto_remove(command).await
-    }
-
-    async fn change_auto_remove(&self, command: MemberCommand) -> Result<()> {
-        self.check_level("automatic removal", AUTO_REMOVE).await?;
         self.change_member(command).await.map(drop)
     }
 }

@@ -3,21 +3,18 @@
 
 mod spec;
 
-use crate::admin::changes::{make, rejected};
+use crate::admin::changes::make;
 use crate::client::Client;
 use crate::net::host::Host;
 use crate::options::Ttl;
 use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
-use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket, Requirement};
+use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
 use annulet_protocol::codec;
 use annulet_protocol::level::Level;
-use annulet_protocol::metadata::{
-    BucketCommand, BucketReply, BucketRequest, DeleteBucket, number_of,
-};
+use annulet_protocol::metadata::{BucketReply, BucketRequest, DeleteBucket, number_of};
 use annulet_protocol::siblings::merges::Merge;
-use annulet_ring::metadata::propose;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,7 +192,7 @@ impl Client {
     ///
     /// # Errors
     /// The same as [`Client::create_bucket`]. Also `InvalidInput` if the grace period is out of
-    /// range, or if the cluster is below [feature level](Client::feature_status) 2.
+    /// range.
     pub async fn create_bucket_with_grace(
         &self,
         name: impl Into<String>,
@@ -229,8 +226,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::create_bucket_with_grace`]. A size limit requires feature level 3,
-    /// and home regions require level 4.
+    /// The same as [`Client::create_bucket_with_grace`].
     pub async fn create_bucket_with(
         &self,
         name: impl Into<String>,
@@ -479,36 +475,12 @@ impl Client {
 
     /// Commits a bucket change through any node, and refreshes the view to include it.
     pub(super) async fn change(&self, action: BucketAction) -> Result<BucketPolicy> {
-        self.shared().ready().await?;
-        if let Some(Requirement { setting, level }) = action.requirement() {
-            self.check_level(setting, level).await?;
-        }
-        let (first, second) = action.clone().commands_at(self.view().feature_level());
-        let Some(second) = second else {
-            return self.send_command(first).await;
-        };
-        self.check_whole(action)?;
-        self.send_command(first).await?;
-        self.send_command(second).await
-    }
-
-    /// Validates an action as a node would, so that the second of its commands is not refused.
-    fn check_whole(&self, action: BucketAction) -> Result<()> {
-        let mut view = (*self.view()).clone();
-        // The node raises the level ahead of a command that needs it.
-        let required = action.requirement().map_or(0, |required| required.level);
-        let level = view.feature_level().max(required);
-        view.tip.features.set_level(level);
-        let proposed = propose(&view, system::change()?, &action.command());
-        proposed.map(drop).map_err(rejected)
-    }
-
-    async fn send_command(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
+        shared.ready().await?;
         let request = BucketRequest {
             cluster: self.view().cluster,
             change: system::change()?,
-            command,
+            command: action.command(),
         };
         let body = Bytes::from(codec::encode(&request));
         let reply = make(shared, "/v1/buckets", body, codec::decode_bucket_reply).await?;

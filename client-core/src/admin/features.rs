@@ -2,7 +2,6 @@
 
 use crate::client::Client;
 use crate::net::connection::Frames;
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::codec;
 use annulet_protocol::features::Holdout;
 use annulet_protocol::limits::EPOCH_NUMBER_MAX;
@@ -56,23 +55,6 @@ impl Client {
             target,
             holdouts,
         }
-    }
-
-    /// Refuses a setting that needs `level` if a node reports a lower one. The request could reach
-    /// that node, which cannot name the nodes to upgrade. All other cases are left to the nodes.
-    pub(super) async fn check_level(&self, setting: &str, level: u32) -> Result<()> {
-        if self.view().feature_level() >= level {
-            return Ok(());
-        }
-        self.shared().ready().await?;
-        let (view, answers) = self.ask_levels().await;
-        let reports = reports(&view, &answers);
-        let is_old = |holdout: Holdout| holdout.level.is_some();
-        if !reports.holdouts(&view, level).any(is_old) {
-            return Ok(());
-        }
-        let why = reports.rejection(&view, setting, level).to_string();
-        Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied))
     }
 
     /// The members' answers, and the newest view that they reveal.

@@ -12,7 +12,6 @@ use annulet_protocol::bucket::Bucket as BucketPolicy;
 use annulet_protocol::bucket_move::{CancelMove, MoveBucket};
 use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::erasure::EraseDeleted;
-use annulet_protocol::features::BUCKET_MOVES;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::survey::ClusterSummary;
 use annulet_protocol::view::View;
@@ -29,8 +28,7 @@ pub struct BucketMoveSpec {
     pub replicas: Option<u8>,
     /// The new home regions, or `["current"]` or `["all"]`. Empty keeps them.
     pub regions: Vec<String>,
-    /// Confirms that no client up to version 0.4 needs the bucket while it moves. Such clients do
-    /// not see it, and **their backups omit it**. A move starts only if this is set.
+    /// It has no effect.
     pub clients_upgraded: bool,
 }
 
@@ -41,7 +39,7 @@ impl Client {
     /// Repeating the call changes nothing, except that it resumes the move if that was cancelled.
     ///
     /// A partition that is moving between regions needs a quorum in both. It requires the `admin`
-    /// role and feature level 5.
+    /// role.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -54,7 +52,6 @@ impl Client {
     ///
     /// let spec = BucketMoveSpec {
     ///     replicas: Some(1),
-    ///     clients_upgraded: true,
     ///     ..Default::default()
     /// };
     /// println!("{} bytes to copy", client.plan_bucket_move(&name, &spec).await?.copied_bytes);
@@ -67,8 +64,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::plan_bucket_move`]. Also `InvalidInput` without `clients_upgraded`, or
-    /// if a node has too little disk space.
+    /// The same as [`Client::plan_bucket_move`]. Also `InvalidInput` if a node has too little
+    /// disk space.
     pub async fn move_bucket(&self, name: &str, spec: &BucketMoveSpec) -> Result<()> {
         self.start_move(name, spec, true).await
     }
@@ -80,7 +77,6 @@ impl Client {
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
     /// let spec = annulet::admin::BucketMoveSpec {
     ///     replicas: Some(5),
-    ///     clients_upgraded: true,
     ///     ..Default::default()
     /// };
     /// client.move_bucket_ignoring_space("logs", &spec).await?;
@@ -88,7 +84,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::plan_bucket_move`]. Also `InvalidInput` without `clients_upgraded`.
+    /// The same as [`Client::plan_bucket_move`].
     pub async fn move_bucket_ignoring_space(
         &self,
         name: &str,
@@ -194,7 +190,7 @@ impl Client {
 
     /// Starts to erase all buckets that have been deleted so far from every file of every node.
     /// Each node rewrites its whole store, at a pace that protects clients. Backups are not
-    /// affected. It requires the `admin` role and feature level 5.
+    /// affected. It requires the `admin` role.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -209,7 +205,6 @@ impl Client {
     /// # Errors
     /// The same as [`Client::set_member`].
     pub async fn erase_deleted_buckets(&self) -> Result<()> {
-        self.check_level("erasing a bucket", BUCKET_MOVES).await?;
         let command = MemberCommand::EraseDeleted(EraseDeleted {});
         self.change_member(command).await.map(drop)
     }
@@ -253,13 +248,12 @@ impl Client {
             return Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied));
         }
         let bucket = self.existing(name).await?;
-        self.check_level("moving a bucket", BUCKET_MOVES).await?;
         let command = MoveBucket {
             name: name.into(),
             number: bucket.number,
             replicas: spec.replicas,
             regions: region_names(&spec.regions)?,
-            clients_upgraded: spec.clients_upgraded,
+            clients_upgraded: true,
         };
         Ok((bucket, command))
     }

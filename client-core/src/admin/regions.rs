@@ -4,7 +4,6 @@ use crate::admin::BucketSpec;
 use crate::client::Client;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Bucket as BucketPolicy;
-use annulet_protocol::features::REGIONS;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::regions::{ALL, AllowedRegions, check_names};
 
@@ -41,7 +40,7 @@ impl Client {
 
     /// Sets the regions in which nodes may join, so that a misspelt name cannot start a region.
     /// `["current"]` selects the regions that have nodes now, and `["all"]` allows any. It requires
-    /// the `admin` role and feature level 4.
+    /// the `admin` role.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -59,7 +58,6 @@ impl Client {
     /// nodes.
     pub async fn set_allowed_regions(&self, regions: &[String]) -> Result<()> {
         let regions = region_names(regions)?;
-        self.check_level("a list of regions", REGIONS).await?;
         let command = MemberCommand::AllowRegions(AllowedRegions { regions });
         self.change_member(command).await.map(drop)
     }

@@ -3,7 +3,6 @@
 use crate::client::Client;
 use crate::net::host::Host;
 use annulet_coordinator::Result;
-use annulet_protocol::features::REVOCATION;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::revocation::{Revoke, RevokedCertificate};
 
@@ -23,13 +22,11 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::set_member`]. Also `InvalidInput` below feature level 2, or if 1,024
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if 1,024
     /// unexpired certificates are revoked already.
     pub async fn revoke(&self, certificate: RevokedCertificate) -> Result<()> {
         let shared = self.shared();
         shared.ready().await?;
-        let setting = "revoking a certificate";
-        self.check_level(setting, REVOCATION).await?;
         // The command drops the entries that have expired by then, so a doubtful clock drops none.
         let now_ms = shared
             .core()

@@ -4,8 +4,7 @@ use super::repair::{failed, invalid};
 use crate::client::Client;
 use crate::net::connection;
 use crate::net::host::Host;
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
-use annulet_protocol::features::SURVEY;
+use annulet_coordinator::{ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::survey::ClusterSummary;
 use annulet_ring::peers::survey::BUDGET_MS;
@@ -34,21 +33,11 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` below feature level 2, `Unavailable` if no node responds, and `Unauthorized`
+    /// `Unavailable` if no node responds, and `Unauthorized`
     /// if the client's certificate is limited to some buckets.
     pub async fn summary(&self) -> Result<ClusterSummary> {
         self.shared().ready().await?;
-        let mut view = self.view();
-        if view.feature_level() < SURVEY {
-            view = self.newest_view().await?;
-        }
-        let level = view.feature_level();
-        if level < SURVEY {
-            let why = format!(
-                "a summary requires feature level {SURVEY}, but the cluster is at level {level}"
-            );
-            return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
+        let view = self.view();
         let mut members: Vec<_> = view.members.iter().collect();
         // In a random order, because neighbors in the list may be down together.
         let salt = self.shared().jitter(NodeId(view.epoch));

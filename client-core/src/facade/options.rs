@@ -200,8 +200,6 @@ pub struct BucketMoveOptions {
     pub replicas: Option<i64>,
     /// The new home regions. An empty list means every region, as in [`BucketChanges`].
     pub regions: Option<Vec<String>>,
-    /// See [`BucketMoveSpec::clients_upgraded`].
-    pub clients_upgraded: bool,
 }
 
 /// The policy of an existing bucket, see [`crate::BucketPolicy`].
@@ -383,7 +381,7 @@ impl BucketMoveOptions {
         Ok(BucketMoveSpec {
             replicas: replicas.transpose().map_err(refused)?,
             regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
-            clients_upgraded: self.clients_upgraded,
+            ..BucketMoveSpec::default()
         })
     }
 }

@@ -13,7 +13,6 @@ use super::strong::proposer::Proposer;
 use super::strong::queue::HotKeys;
 use super::time::ClientClock;
 use crate::error::{Error, ErrorKind, Reason, Result};
-use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
@@ -81,7 +80,7 @@ impl Home {
         if own.is_some() && !includes(homes, &self.region) && !is_moving {
             (tables.iter().position(|t| homes.contains(&t.region)), false)
         } else {
-            (own, view.feature_level() >= REGIONS)
+            (own, true)
         }
     }
 

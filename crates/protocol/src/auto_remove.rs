@@ -1,5 +1,5 @@
 //! Automatic removal of dead nodes: its settings and latest decisions, as the metadata log and the
-//! view hold them. Requires feature level [`AUTO_REMOVE`](crate::features::AUTO_REMOVE).
+//! view hold them.
 
 use crate::bounded;
 use crate::ids::NodeId;

@@ -3,8 +3,7 @@
 //! One bucket moves at a time, and each partition *switches* on its own. It does so in a *layout
 //! move*: a [`Joint`] whose next list equals the current one, in which the bucket needs quorums of
 //! both layouts. The bucket's own settings change only in the last epoch, once all partitions have
-//! switched and all nodes have drained. Requires feature level
-//! [`BUCKET_MOVES`](crate::features::BUCKET_MOVES).
+//! switched and all nodes have drained.
 
 use crate::bounded;
 use crate::bucket::Bucket;
@@ -64,7 +63,7 @@ pub struct MoveBucket {
         deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
     )]
     pub regions: Vec<String>,
-    /// Acknowledges that clients up to 0.4 do not see the bucket while it moves.
+    /// It is unused, but nodes of 0.7.0 refuse a move unless it is true.
     #[serde(default)]
     pub clients_upgraded: bool,
 }

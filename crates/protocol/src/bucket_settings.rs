@@ -1,20 +1,19 @@
 //! The one type in which commands carry a bucket's settings.
 //!
 //! A new setting is a new field, and needs no new command. An older node would ignore the field, so
-//! [`BucketSettings::requirement`] must name a feature level for it.
+//! it must be refused until the cluster is at a new [feature level](crate::features).
 //!
 //! # Layout
-//! - `released`: conversions from and to the commands of releases up to 0.4.0
+//! - `released`: the actions of the commands that only clients of 0.7.0 send
 
 mod released;
 
 use crate::bounded;
 use crate::bucket::{Bucket, Durability, Mode};
 use crate::bucket_move::{CancelMove, MoveBucket};
-use crate::features::{BUCKET_MOVES, PURGE, REGIONS, SIZE_LIMIT};
 use crate::level::Level;
 use crate::limits::REGIONS_MAX;
-use crate::metadata::DeleteBucket;
+use crate::metadata::{BucketCommand, DeleteBucket};
 use crate::siblings::merges::Merge;
 use serde::{Deserialize, Serialize};
 
@@ -61,30 +60,7 @@ pub struct BucketSettings {
     pub regions: Vec<String>,
 }
 
-/// A feature level that a setting needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requirement {
-    /// The setting, as an error message names it.
-    pub setting: &'static str,
-    /// The lowest level that has it.
-    pub level: u32,
-}
-
 impl BucketSettings {
-    /// The highest feature level that one of the settings needs, unless the base level will do.
-    pub fn requirement(&self) -> Option<Requirement> {
-        let (setting, level) = if !self.regions.is_empty() {
-            ("a list of regions", REGIONS)
-        } else if self.has_size_limit() {
-            ("a size limit", SIZE_LIMIT)
-        } else if self.grace_ms.is_some() {
-            ("a grace period", PURGE)
-        } else {
-            return None;
-        };
-        Some(Requirement { setting, level })
-    }
-
     /// Whether they set or remove the size limit, or say how it is enforced.
     pub fn has_size_limit(&self) -> bool {
         self.max_bytes.is_some() || self.evict.is_some()
@@ -160,24 +136,23 @@ pub enum BucketAction {
 }
 
 impl BucketAction {
+    /// The command that asks for it.
+    pub fn command(self) -> BucketCommand {
+        match self {
+            Self::Create(configure) => BucketCommand::CreateWith(configure),
+            Self::Set(configure) => BucketCommand::SetWith(configure),
+            Self::Delete(delete) => BucketCommand::Delete(delete),
+            Self::Move(command) => BucketCommand::Move(command),
+            Self::CancelMove(command) => BucketCommand::CancelMove(command),
+        }
+    }
+
     /// The bucket's name.
     pub fn name(&self) -> &str {
         match self {
             Self::Create(configure) | Self::Set(configure) => &configure.name,
             Self::Delete(delete) => &delete.name,
             Self::Move(MoveBucket { name, .. }) | Self::CancelMove(CancelMove { name, .. }) => name,
-        }
-    }
-
-    /// See [`BucketSettings::requirement`].
-    pub fn requirement(&self) -> Option<Requirement> {
-        match self {
-            Self::Create(configure) | Self::Set(configure) => configure.settings.requirement(),
-            Self::Delete(_) => None,
-            Self::Move(_) | Self::CancelMove(_) => Some(Requirement {
-                setting: "moving a bucket",
-                level: BUCKET_MOVES,
-            }),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Erasures: nodes remove every trace of a bucket that was deleted, or that has left their region,
-//! from their files. Requires feature level [`BUCKET_MOVES`](crate::features::BUCKET_MOVES).
+//! from their files.
 //!
 //! A view has at most one erasure for each bucket, and one for all deleted buckets. A finished one
 //! stays only if some node could not confirm it.

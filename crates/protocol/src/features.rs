@@ -4,6 +4,9 @@
 //! level that it supports, and an epoch raises the cluster's level once all members support it.
 //! Records and views contain only what the cluster's level allows. The level never falls.
 //!
+//! A node serves only from level [`MINIMUM`] on. Lower levels occur in stored logs, and in the
+//! first view of a cluster file.
+//!
 //! To add a level, add a constant, raise [`SUPPORTED`], and check [`View::feature_level`] wherever
 //! the new behaviour starts. A released level never gains anything: levels up to 5 are released.
 
@@ -20,26 +23,12 @@ use crate::view::{Member, View};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The level of the first release, whose nodes report no level.
+/// The level of a view or a message that states none.
 pub const BASE: u32 = 1;
-/// Adds anti-entropy, purging, and a grace period per bucket.
-pub const PURGE: u32 = 2;
-/// Adds revoked certificates, in the same release.
-pub const REVOCATION: u32 = PURGE;
-/// Adds surveys, in the same release.
-pub const SURVEY: u32 = PURGE;
-/// Adds automatic removal of dead nodes, in the same release.
-pub const AUTO_REMOVE: u32 = PURGE;
-/// Adds size limits of buckets.
-pub const SIZE_LIMIT: u32 = 3;
-/// Adds home regions of buckets, allowed regions, local moves and forwarding between regions.
-pub const REGIONS: u32 = 4;
-/// Adds the commands that carry any of a bucket's settings.
-pub const BUCKET_SETTINGS: u32 = 5;
-/// Adds bucket moves and erasures, in the same release.
-pub const BUCKET_MOVES: u32 = BUCKET_SETTINGS;
+/// The lowest level at which this version serves data.
+pub const MINIMUM: u32 = 5;
 /// The highest level that this version supports.
-pub const SUPPORTED: u32 = BUCKET_SETTINGS;
+pub const SUPPORTED: u32 = 5;
 
 /// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,25 +186,6 @@ impl Features {
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
         }
-        if *level < PURGE && !graces.is_empty() {
-            return Err(format!("a grace period requires feature level {PURGE}"));
-        }
-        if *level < REVOCATION && !revoked.is_empty() {
-            return Err(format!("revocation requires feature level {REVOCATION}"));
-        }
-        if *level < AUTO_REMOVE && !auto_remove.is_default() {
-            return Err(format!(
-                "automatic removal requires feature level {AUTO_REMOVE}"
-            ));
-        }
-        if *level < SIZE_LIMIT && !limits.is_empty() {
-            return Err(format!("a size limit requires feature level {SIZE_LIMIT}"));
-        }
-        if *level < REGIONS && !(homes.is_empty() && allowed_regions.is_empty()) {
-            return Err(format!(
-                "a list of regions requires feature level {REGIONS}"
-            ));
-        }
         check_names(allowed_regions)?;
         homes.iter().try_for_each(|one| check_names(&one.regions))?;
         if !limits.is_sorted_by(|a, b| a.number < b.number) {
@@ -241,16 +211,10 @@ impl Features {
 
     fn validate_moves(&self, view: &View) -> Result<(), String> {
         let Self {
-            level,
             bucket_move,
             erasures,
             ..
         } = self;
-        if *level < BUCKET_MOVES && (bucket_move.is_some() || !erasures.is_empty()) {
-            return Err(format!(
-                "moving or erasing a bucket requires feature level {BUCKET_MOVES}"
-            ));
-        }
         if !erasures.is_sorted_by(|a, b| a.bucket < b.bucket) {
             return Err("erasures are not sorted by bucket number".into());
         }
@@ -260,7 +224,7 @@ impl Features {
 }
 
 impl View {
-    /// The cluster's feature level: 1 until every node runs a version that supports a higher one.
+    /// The cluster's feature level. It rises once every node supports a higher one.
     pub fn feature_level(&self) -> u32 {
         self.tip.features.level
     }

@@ -35,19 +35,15 @@ tagged! {
         AcceptLoss(LeaveMember) = "accept_loss",
         /// Sets the maximum replication factor.
         ListLength(SetListLength) = "list_length",
-        /// Revokes a certificate. Requires feature level
-        /// [`REVOCATION`](crate::features::REVOCATION).
+        /// Revokes a certificate.
         Revoke(Revoke) = "revoke",
-        /// Configures automatic removal. Requires feature level
-        /// [`AUTO_REMOVE`](crate::features::AUTO_REMOVE).
+        /// Configures automatic removal.
         AutoRemove(SetAutoRemove) = "auto_remove",
         /// Exempts a node from automatic removal, or ends that. Requires the same level.
         Maintenance(SetMaintenance) = "maintenance",
-        /// Sets the regions in which nodes may join. Requires feature level
-        /// [`REGIONS`](crate::features::REGIONS).
+        /// Sets the regions in which nodes may join.
         AllowRegions(AllowedRegions) = "allow_regions",
-        /// Erases all deleted buckets from the nodes' files. Requires feature level
-        /// [`BUCKET_MOVES`](crate::features::BUCKET_MOVES).
+        /// Erases all deleted buckets from the nodes' files.
         EraseDeleted(EraseDeleted) = "erase_deleted",
     }
 }

@@ -6,7 +6,6 @@
 use crate::batch::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::bounded;
 use crate::delegate::{Pull, Settle, Settled};
-use crate::features;
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::key_queue::{Queue, Queued};
 use crate::limits::{KEY_REPLICAS_MAX, OPERATIONS_MAX};
@@ -219,7 +218,6 @@ pub struct Write {
     pub gone: bool,
     /// Store a forwarding hint with it. The node then sends the key's record to the other replicas
     /// of its region if the source is a handoff, and otherwise to one replica of each other region.
-    /// Only sent from feature level [`features::REGIONS`] on.
     #[serde(default, skip_serializing_if = "is_false")]
     pub forward: bool,
 }
@@ -266,19 +264,8 @@ named! {
         /// A repair write: the sender read the record from another node.
         Repair = "repair",
         /// From a hint or a former replica. If it is too late, the refusal is
-        /// [`RefusalKind::Closed`]. Only sent from feature level [`features::PURGE`] on.
+        /// [`RefusalKind::Closed`].
         Handoff = "handoff",
-    }
-}
-
-impl Source {
-    /// The source of hint deliveries and drained records under a view.
-    pub fn of_handoff(view: &View) -> Self {
-        if view.feature_level() >= features::PURGE {
-            Self::Handoff
-        } else {
-            Self::Repair
-        }
     }
 }
 
@@ -525,7 +512,8 @@ pub struct Heartbeat {
     pub node: NodeId,
     /// The number of the sender's epoch.
     pub epoch: u64,
-    /// The xxh3 of the sender's encoded view. Views of one epoch can differ in node addresses.
+    /// The xxh3 of the sender's encoded view. It is unused, but nodes of 0.7.0 require it.
+    #[serde(default)]
     pub view_digest: u64,
     /// The sender's own wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,

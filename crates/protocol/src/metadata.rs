@@ -187,7 +187,7 @@ tagged! {
         Set(BucketDefaults) = "set",
         /// It is deleted. Its number is never reused.
         Deleted(BucketGone) = "deleted",
-        /// Its grace period changes. Requires feature level [`PURGE`](crate::features::PURGE).
+        /// Its grace period changes.
         Grace(BucketGrace) = "grace",
         /// Its size limit changes.
         Limit(BucketLimit) = "limit",
@@ -435,7 +435,7 @@ impl CopiesOver {
     /// Whether a node that is in no preference list at ordinal `epoch` has handed off all its data.
     /// A report from an older epoch does not count: the node may have lost more ranges since.
     pub fn has_handed_over(&self, epoch: u64) -> bool {
-        !self.hands_over && (self.epoch == 0 || self.epoch >= epoch)
+        !self.hands_over && self.epoch >= epoch
     }
 }
 
@@ -496,8 +496,8 @@ pub struct BucketRequest {
 }
 
 tagged! {
-    /// A bucket command. Clients use those that `create_with` and `set_with` replace only below
-    /// feature level [`BUCKET_SETTINGS`](crate::features::BUCKET_SETTINGS).
+    /// A bucket command. Only clients of 0.7.0 send those that `create_with` and `set_with`
+    /// replace, while their view is below feature level 5.
     pub enum BucketCommand {
         /// Creates a bucket with any settings.
         CreateWith(ConfigureBucket) = "create_with",
@@ -509,8 +509,7 @@ tagged! {
         Set(SetBucket) = "set",
         /// Deletes a bucket and all its data.
         Delete(DeleteBucket) = "delete",
-        /// Like `Create`, with a grace period. An older node refuses an unknown command, whereas it
-        /// would ignore an unknown field.
+        /// Like `Create`, with a grace period.
         CreateWithGrace(CreateWithGrace) = "create_with_grace",
         /// Like `Set`, with a grace period.
         SetWithGrace(SetWithGrace) = "set_with_grace",

@@ -1,5 +1,4 @@
-//! The regions of a bucket, and the regions that a cluster allows. Both require feature level
-//! [`REGIONS`](crate::features::REGIONS).
+//! The regions of a bucket, and the regions that a cluster allows.
 
 use crate::bounded;
 use crate::bucket::Bucket;

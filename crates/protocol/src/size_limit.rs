@@ -1,5 +1,4 @@
-//! A bucket's size limit, and the commands that set it. Requires feature level
-//! [`SIZE_LIMIT`](crate::features::SIZE_LIMIT).
+//! A bucket's size limit, and the commands that set it.
 
 use crate::bucket::{Bucket, Mode};
 use crate::message::is_false;

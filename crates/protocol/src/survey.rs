@@ -1,7 +1,7 @@
 //! Surveys: questions that reach many nodes through a tree of requests.
 //!
 //! A node answers for itself, divides the other nodes of its request among a few delegates, and
-//! merges their replies. Requires feature level [`SURVEY`](crate::features::SURVEY).
+//! merges their replies.
 
 use crate::auto_remove::Hold;
 use crate::bounded;

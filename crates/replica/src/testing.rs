@@ -1,7 +1,9 @@
 //! Fixtures that the unit tests of several modules share.
 
+use crate::repair::marks::{Marks, RangeMarks};
 use crate::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::Bucket;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -79,6 +81,22 @@ pub(crate) fn opened_in(region: &str, view: &View, next: &[u32]) -> View {
     };
     view.table.open(joint, view.epoch);
     view
+}
+
+/// The marks of a future replica that has inherited them for every move of a view.
+pub(crate) fn inherited(view: &View) -> RangeMarks {
+    let mut all = RangeMarks::default();
+    for joint in &view.table.joint {
+        let range = KeyHash::token_range(joint.partition, view.table.partitions);
+        let marks = Marks {
+            inherited: view.table.lists_epoch(joint.partition),
+            ..Marks::default()
+        };
+        for bucket in &view.buckets {
+            all.set(bucket.number, range, marks, &mut Vec::new());
+        }
+    }
+    all
 }
 
 /// A store that fails to read these keys of one family.

@@ -46,7 +46,6 @@ pub(crate) mod voters;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
 use annulet_protocol::erasure::{Erased, Erasure};
-use annulet_protocol::features::{AUTO_REMOVE, PURGE, REGIONS, REVOCATION, SIZE_LIMIT};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
@@ -55,7 +54,6 @@ use annulet_protocol::metadata::{
 use annulet_protocol::regions::BucketRegions;
 use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{MemberState, Tip, View};
-pub use buckets::default_grace_ms;
 pub(crate) use command::after;
 pub use command::{
     Rejection, activate, propose, propose_join, propose_member, propose_removals, taken_by,
@@ -174,15 +172,12 @@ fn changes_only_voters(record: &EpochRecord) -> bool {
 fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), String> {
     features::change(view, record)?;
     if let Some(revoke) = &record.revoke {
-        features::require(view, "revoking a certificate", REVOCATION)?;
         view.tip.features.revoke(revoke);
     }
     if let Some(change) = &record.auto_remove {
-        features::require(view, "automatic removal", AUTO_REMOVE)?;
         view.tip.features.change_auto_remove(change)?;
     }
     if let Some(allowed) = &record.allowed_regions {
-        features::require(view, "a list of regions", REGIONS)?;
         view.tip
             .features
             .set_allowed_regions(allowed.regions.clone());
@@ -262,19 +257,16 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             view.tip.features.set_bucket_regions(*number, Vec::new());
         }
         BucketChange::Regions(BucketRegions { number, regions }) => {
-            features::require(view, "a list of regions", REGIONS)?;
             bucket_mut(view, *number)?;
             view.tip
                 .features
                 .set_bucket_regions(*number, regions.clone());
         }
         BucketChange::Limit(BucketLimit { number, limit }) => {
-            features::require(view, "a size limit", SIZE_LIMIT)?;
             bucket_mut(view, *number)?;
             view.tip.features.set_size_limit(*number, *limit);
         }
         BucketChange::Grace(BucketGrace { number, grace_ms }) => {
-            features::require(view, "a grace period", PURGE)?;
             bucket_mut(view, *number)?;
             view.tip.features.set_grace_ms(*number, *grace_ms);
         }

@@ -2,6 +2,7 @@
 //! as tasks.
 
 use super::{actions, in_store, notices};
+use crate::metadata::features;
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use crate::{clock, random};
@@ -68,6 +69,7 @@ where
     W: Worker<Job: Send> + Send + 'static,
 {
     let kind = worker.kind();
+    features::await_minimum(&state).await;
     let poll = Duration::from_secs(1);
     while kind.awaits_view() && !state.metadata.begun(clock::now() + poll).await {}
     let mut runner = Runner::new(worker, &state.background.settings, clock::mono_ms());

@@ -7,7 +7,7 @@ use crate::access::Scope;
 use crate::budget::Budget;
 use crate::clock;
 use crate::delegate;
-use crate::metadata::follow;
+use crate::metadata::{features, follow};
 use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
 use crate::state::State;
@@ -175,18 +175,16 @@ pub(super) async fn answer(
         is_held_back: is_held_back(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
-    // A client gets one refusal per operation, so that a cache can answer with a miss.
-    let is_recovering = !is_peer && state.metadata.is_recovering();
-    if !is_recovering {
+    let refusal = refusal_of_all(state, is_peer);
+    if refusal.is_none() {
         await_epoch(state, &request, arrived + budget).await?;
     }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
     let sampled = shared.sampler.begin(caller, &request.operations);
-    let answered = if is_recovering {
-        Ok(refuse_all(&request.operations))
-    } else {
-        run(connection, request, arrived, budget, is_peer).await
+    let answered = match refusal {
+        Some(refusal) => Ok(refuse_all(&request.operations, refusal)),
+        None => run(connection, request, arrived, budget, is_peer).await,
     };
     let mut answered = answered.map_err(store_failed)?;
     let about = shorten(&mut answered.answers);
@@ -244,9 +242,21 @@ fn response(
     Ok(response)
 }
 
-fn refuse_all(operations: &[Operation]) -> Answered {
+/// Why this node serves no operation. Each gets its own refusal, so that a cache can answer with a
+/// miss, and the client still learns the time.
+fn refusal_of_all(state: &State, is_peer: bool) -> Option<Refusal> {
+    if !is_peer && state.metadata.is_recovering() {
+        return Some(Refusal::recovering());
+    }
+    features::obstacle(state).map(|why| Refusal {
+        retry_after_ms: Some(RETRY_MS),
+        ..Refusal::new(RefusalKind::Behind, why)
+    })
+}
+
+fn refuse_all(operations: &[Operation], refusal: Refusal) -> Answered {
     Answered {
-        answers: vec![Answer::Refused(Refusal::recovering()); operations.len()],
+        answers: vec![Answer::Refused(refusal); operations.len()],
         shares: Default::default(),
         may_have_written: false,
     }
@@ -331,7 +341,7 @@ async fn work(
     is_peer: bool,
 ) -> Result<Answered, Failed> {
     let pipeline = &state.pipeline;
-    // Peers before 0.6.0 do not mark their pages.
+    // Requests for a range's marks are not marked as bulk.
     let flow = if is_peer && (request.bulk || is_between_nodes(&request.operations)) {
         Some(state.workers().priority(&request.operations).into())
     } else {

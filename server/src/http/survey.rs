@@ -5,7 +5,6 @@ use super::respond::{self, Refused, Response, refusal};
 use crate::peers::survey;
 use crate::state::State;
 use annulet_protocol::codec;
-use annulet_protocol::features::SURVEY;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::FailureKind;
 use annulet_protocol::survey::{SurveyRequest, Topic};
@@ -14,13 +13,6 @@ use std::sync::Arc;
 
 /// Surveys the whole cluster.
 pub(super) async fn summary(state: &Arc<State>) -> Result<Response, Refused> {
-    let level = state.view().feature_level();
-    if level < SURVEY {
-        let why = format!(
-            "a summary requires feature level {SURVEY}, but the cluster is at level {level}"
-        );
-        return Err(refusal(StatusCode::CONFLICT, FailureKind::Conflict, why));
-    }
     let summary = survey::shared_summary(state).await;
     Ok(respond::of(StatusCode::OK, codec::CONTENT_TYPE, summary))
 }

@@ -4,23 +4,22 @@
 use super::propose::{self, NotMade};
 use crate::state::State;
 use crate::{peers, random};
-use annulet_protocol::bucket_settings::{BucketAction, Requirement};
-use annulet_protocol::features::PURGE;
-use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::features::MINIMUM;
+use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::Heartbeat;
-use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::view::View;
+use annulet_ring::metadata::Rejection;
 use annulet_ring::metadata::features::Reports;
-use annulet_ring::metadata::{Rejection, default_grace_ms};
 use annulet_ring::rebalance::controller::leads;
+use arc_swap::ArcSwapOption;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The most members that are asked for their level at a time.
 const ASKED_MAX: usize = 64;
-/// The longest time that a bucket change waits for the members' levels.
-const ASKING_MAX: Duration = Duration::from_secs(1);
+/// The pause between two attempts to reach the minimum level.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The feature levels of this node and of its peers.
 #[derive(Debug)]
@@ -28,6 +27,8 @@ pub(crate) struct Levels {
     /// The level that this node reports.
     pub(crate) own: u32,
     reports: Mutex<Reports>,
+    /// Why the last attempt did not reach the minimum level.
+    obstacle: ArcSwapOption<String>,
 }
 
 impl Levels {
@@ -35,6 +36,7 @@ impl Levels {
         Self {
             own,
             reports: Mutex::default(),
+            obstacle: ArcSwapOption::empty(),
         }
     }
 }
@@ -42,116 +44,88 @@ impl Levels {
 /// Records the level in a peer's heartbeat.
 pub(crate) fn heard(state: &State, theirs: &Heartbeat) {
     let view = state.view();
-    // While cluster files differ, an epoch would end the nodes that have the other file.
+    // A node with another cluster file has another log, and cannot vote in this one.
     let is_same_log = view.epoch > state.metadata.first() || theirs.point() == view.point();
     if is_same_log && is_below_own(state) {
         reports(state, &view).record(&view, theirs.node, theirs.feature_level);
     }
 }
 
-/// Returns once the cluster is at this node's level. Until then the controller asks and proposes.
+/// Waits until the cluster is at the lowest level at which this version serves.
+pub(crate) async fn await_minimum(state: &State) {
+    let mut changes = state.metadata.changes();
+    while is_below_minimum(state) && changes.changed().await.is_ok() {}
+}
+
+/// Why there is no point in waiting for the minimum level now.
+pub(crate) fn obstacle(state: &State) -> Option<String> {
+    let why = state.metadata.levels.obstacle.load_full()?;
+    is_below_minimum(state).then(|| why.to_string())
+}
+
+/// Returns once the cluster is at this node's level. Every node tries to reach the minimum level,
+/// and only the controller a higher one.
 pub(super) async fn run(state: &Arc<State>) {
+    while is_below_minimum(state) {
+        attempt(state).await;
+        let view = state.view();
+        let why = reports(state, &view).obstacle(&view).map(Arc::new);
+        let before = state.metadata.levels.obstacle.swap(why.clone());
+        if let Some(why) = why.filter(|why| before.as_ref() != Some(why)) {
+            tracing::warn!(%why, "this node cannot serve yet");
+        }
+        sleep(RETRY_DELAY).await;
+    }
     while is_below_own(state) {
         sleep(Duration::from_millis(state.limits.hello_ms)).await;
         if leads(&state.view(), state.node, |n| state.peers.is_in_touch(n)) {
-            ask(state).await;
-            try_raise(state).await;
+            attempt(state).await;
         }
     }
 }
 
-/// Raises the level if the reports allow it. A failure is left to the controller's next attempt.
-pub(super) async fn try_raise(state: &Arc<State>) {
-    if let Err(why) = raise(state).await {
-        tracing::warn!(?why, "the feature level cannot be raised yet");
-    }
-}
-
-/// Raises the level ahead of a bucket command that depends on it, so that the result does not
-/// depend on whether the controller got there first.
-///
-/// # Errors
-/// [`NotMade`], with the nodes to upgrade if the command needs a higher level.
-pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Result<(), NotMade> {
-    let Some(action) = command.action() else {
-        return Ok(());
+/// Asks the members for their levels, and raises the cluster's if they allow it.
+async fn attempt(state: &Arc<State>) {
+    let Ok(change) = random::bytes().map(ChangeId) else {
+        return;
     };
-    if let Some(Requirement { setting, level }) = action.requirement() {
-        return reach(state, level, Some(setting)).await;
-    }
-    if let BucketAction::Create(create) = &action
-        && default_grace_ms(&create.settings.new_bucket(0, &create.name)).is_some()
-    {
-        return reach(state, PURGE, None).await;
-    }
-    Ok(())
-}
-
-/// Tries to raise the cluster to `level`. It is an error if that fails and a `setting` requires it.
-pub(super) async fn reach(
-    state: &Arc<State>,
-    level: u32,
-    setting: Option<&str>,
-) -> Result<(), NotMade> {
-    if state.view().feature_level() >= level {
-        return Ok(());
-    }
-    // The cluster may be further than this node knows.
-    let asking = async { tokio::join!(super::follow::ask_majority(state), ask(state)) };
-    let _ = timeout(ASKING_MAX, asking).await;
-    raise(state).await?;
-    let view = state.view();
-    if let Some(setting) = setting.filter(|_| view.feature_level() < level) {
-        let rejection = reports(state, &view).rejection(&view, setting, level);
-        return Err(NotMade::Rejection(rejection));
-    }
-    Ok(())
-}
-
-/// Asks the members that hold the level up, and stops at the first batch in which one still does.
-async fn ask(state: &State) {
-    let holdouts = || -> Vec<NodeId> {
-        let view = state.view();
-        let reports = reports(state, &view);
-        let holdouts = reports.holdouts(&view, state.metadata.levels.own);
-        holdouts.take(ASKED_MAX).map(|holdout| holdout.id).collect()
-    };
-    let mut asked = holdouts();
-    while !asked.is_empty() {
-        peers::heartbeats(state, asked.clone()).await;
-        let left = holdouts();
-        if left.iter().any(|node| asked.contains(node)) {
-            return;
-        }
-        asked = left;
-    }
-}
-
-async fn raise(state: &Arc<State>) -> Result<(), NotMade> {
-    let change = ChangeId(random::bytes().map_err(|_| NotMade::Failed)?);
     let own = |view: &View| {
         let record = reports(state, view).raise(view, change);
         record.ok_or_else(|| Rejection::Conflict("the feature level cannot rise".into()))
     };
     let view = state.view();
+    let unconfirmed = reports(state, &view).unconfirmed(&view, state.metadata.levels.own);
+    for asked in unconfirmed.chunks(ASKED_MAX) {
+        let answers = peers::heartbeats(state, asked.to_vec()).await;
+        let mut reports = reports(state, &view);
+        let is_silent = |node: &&_| answers.iter().all(|answer| answer.node != **node);
+        for node in asked.iter().filter(is_silent) {
+            reports.forget(*node);
+        }
+        let is_raised = state.view().feature_level() > view.feature_level();
+        if is_raised || reports.obstacle(&view).is_some() {
+            return;
+        }
+    }
+    let view = state.view();
     if view.member(state.node).is_none() || own(&view).is_err() {
-        return Ok(());
+        return;
     }
     match propose::make(state, change, own).await {
         Ok((view, _)) => {
             let level = view.feature_level();
             tracing::info!(level, "raised the cluster's feature level");
-            Ok(())
         }
-        // Another node raised it first, or a node joined.
-        Err(NotMade::Rejection(_)) => Ok(()),
-        // Only the raise can still take effect, not a change that waits for it.
-        Err(NotMade::Unavailable { why, .. }) => Err(NotMade::Unavailable {
-            why,
-            exposed: false,
-        }),
-        Err(NotMade::Failed) => Err(NotMade::Failed),
+        // Another node raised it first, or this one is about to stop.
+        Err(NotMade::Rejection(_) | NotMade::Failed) => {}
+        Err(NotMade::Unavailable { why, .. }) => {
+            tracing::warn!(why, "the feature level cannot be raised yet");
+        }
     }
+}
+
+fn is_below_minimum(state: &State) -> bool {
+    state.view().feature_level() < MINIMUM
 }
 
 fn is_below_own(state: &State) -> bool {
@@ -160,7 +134,7 @@ fn is_below_own(state: &State) -> bool {
 
 /// The reports, with this node's own.
 fn reports<'a>(state: &'a State, view: &View) -> MutexGuard<'a, Reports> {
-    let Levels { own, reports } = &state.metadata.levels;
+    let Levels { own, reports, .. } = &state.metadata.levels;
     // A panic elsewhere cannot leave a report half written.
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
     reports.record(view, state.node, *own);

@@ -11,7 +11,7 @@ use crate::random;
 use crate::storage::identity::Claim;
 use crate::tls::{self, Tls};
 use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
-use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::features::{MINIMUM, SUPPORTED};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::VIEW_BYTES_MAX;
 use annulet_protocol::metadata::EpochRecord;
@@ -75,7 +75,7 @@ impl FirstView {
     /// The feature level that this node reports.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
-            Self::File(_, _, Some(level_max)) => SUPPORTED.min(*level_max),
+            Self::File(_, _, Some(level_max)) => (*level_max).clamp(MINIMUM, SUPPORTED),
             Self::File(_, _, None) | Self::Join(_) | Self::Bootstrap(_) | Self::Peers(_) => {
                 SUPPORTED
             }
@@ -157,6 +157,12 @@ fn of_file(config: &Config) -> Result<FirstView, ServerError> {
         });
     };
     let level_max = file.feature_level_max;
+    if level_max.is_some_and(|level| level < MINIMUM) {
+        tracing::warn!(
+            "`feature_level_max` cannot hold the cluster below level {MINIMUM}: remove it from the \
+             cluster file, and change buckets and members with `annulet bucket` and `annulet node`"
+        );
+    }
     Ok(FirstView::File(Box::new(view), member.id, level_max))
 }
 
@@ -291,7 +297,7 @@ async fn fetch_view(
 }
 
 /// Fetches the records before a view, as far back as retried changes are recognised. They may
-/// include later epochs. A node of an older version returns none.
+/// include later epochs.
 async fn records_before(
     view: &View,
     link: &mut Link,

@@ -87,8 +87,7 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
 pub(crate) fn heard(state: &Arc<State>, theirs: &Heartbeat) {
     super::features::heard(state, theirs);
     let point = theirs.point();
-    // A peer that sends no hash predates the metadata log.
-    if point.hash == Default::default() || point == state.view().point() {
+    if point == state.view().point() {
         return;
     }
     let state = Arc::clone(state);

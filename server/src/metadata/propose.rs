@@ -12,7 +12,6 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
-use annulet_protocol::features::{AUTO_REMOVE, BUCKET_MOVES, REGIONS, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -77,7 +76,7 @@ pub(crate) async fn change(
     let BucketRequest {
         change, command, ..
     } = request;
-    features::prepare(state, command).await?;
+    check_level(state).await?;
     let own = |view: &View| metadata::propose(view, *change, command);
     let (view, record) = make(state, *change, own).await?;
     // The change is decided even if this times out.
@@ -122,17 +121,13 @@ pub(crate) async fn change_member(
     if let MemberCommand::CancelLeave(LeaveMember { id }) = command {
         check_not_replaced(state, *id).await?;
     }
-    if let MemberCommand::Revoke(_) = command {
-        features::reach(state, REVOCATION, Some("revoking a certificate")).await?;
-    }
-    if let MemberCommand::AutoRemove(_) | MemberCommand::Maintenance(_) = command {
-        features::reach(state, AUTO_REMOVE, Some("automatic removal")).await?;
-    }
-    if let MemberCommand::AllowRegions(_) = command {
-        features::reach(state, REGIONS, Some("a list of regions")).await?;
-    }
-    if let MemberCommand::EraseDeleted(_) = command {
-        features::reach(state, BUCKET_MOVES, Some("erasing a bucket")).await?;
+    if let MemberCommand::Revoke(_)
+    | MemberCommand::AutoRemove(_)
+    | MemberCommand::Maintenance(_)
+    | MemberCommand::AllowRegions(_)
+    | MemberCommand::EraseDeleted(_) = command
+    {
+        check_level(state).await?;
     }
     let absent = absent(state, &state.view());
     let own = |view: &View| {
@@ -161,6 +156,20 @@ pub(crate) async fn change_member(
         epoch: record.point().ordinal(),
         member: id.and_then(|id| view.member(id).cloned()),
     })
+}
+
+/// Below the minimum feature level, only the members may change: older nodes could not decode other
+/// records.
+async fn check_level(state: &State) -> Result<(), NotMade> {
+    let why = match features::obstacle(state) {
+        Some(why) => why,
+        None => match timeout(CHANGE_TIMEOUT, features::await_minimum(state)).await {
+            Ok(()) => return Ok(()),
+            Err(_) => "this node is still raising the cluster's feature level".into(),
+        },
+    };
+    let exposed = false;
+    Err(NotMade::Unavailable { why, exposed })
 }
 
 /// Only an unreachable node can be marked as lost. One that is already marked stays lost, even if

@@ -4,7 +4,6 @@
 use super::reconcile::is_controller;
 use crate::peers::survey;
 use crate::state::State;
-use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::MetadataAnswer;
 use annulet_protocol::survey::Problem;
@@ -58,7 +57,7 @@ pub(super) async fn run(state: &Arc<State>) {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let view = state.view();
         let mut found = Vec::new();
-        if is_controller(state, &view) && view.feature_level() >= SURVEY {
+        if is_controller(state, &view) {
             let disks = disks(state).await;
             let checking = move || Projector::new(&view, &disks).unrebuildable();
             found = (tokio::task::spawn_blocking(checking).await).unwrap_or_default();

@@ -52,7 +52,8 @@ impl Store for FaultyStore {
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
-        if family == Family::Records {
+        // A panic of a reader thread would count as a failure of the store.
+        if family == Family::Records && std::thread::current().name() != Some("pages") {
             assert!(!self.is_faulty.swap(false, Ordering::Relaxed), "a fault");
         }
         self.inner.range(family, span)

@@ -2,8 +2,7 @@
 //! `annulet://CLUSTER/ROLE/NAME`, or an [`Identity`] setting matches its other names.
 //!
 //! A certificate that is limited to some buckets has the role `scoped` and its [`Scope`] as the
-//! URI's query. Nodes of 0.1.0 refuse that role, whereas they would take a query after `client` for
-//! a part of the name.
+//! URI's query.
 
 use crate::access::{Identity, Names, Scope};
 use annulet_protocol::ids::ClusterId;

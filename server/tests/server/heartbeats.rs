@@ -4,6 +4,7 @@ use crate::support::many::Many;
 use crate::support::{Caller, eventually};
 use annulet_protocol::codec;
 use annulet_protocol::status::StopReason;
+use annulet_server::ServerError;
 use annulet_server::cluster_file::ClusterFile;
 
 /// Starts three nodes, after applying `change_last` to the last one's cluster file.
@@ -47,22 +48,31 @@ async fn nodes_exchange_heartbeats_and_agree_on_view_and_time() {
 }
 
 #[tokio::test]
-async fn different_cluster_file_of_the_same_epoch_is_detected_by_all_nodes() {
-    let cluster = three_nodes(|file| file.name = "other".into()).await;
-    wait_for_metric(&cluster, "annulet_peers_disagreeing", [1, 1, 2]).await;
+async fn different_cluster_files_are_detected_and_can_be_corrected() {
+    let mut cluster = Many::prepare(3, |config| config);
+    for at in 0..3 {
+        cluster.change_file(at, |file| file.name = format!("name-{at}"));
+        cluster.start(at).await;
+    }
+    wait_for_metric(&cluster, "annulet_peers_disagreeing", [2, 2, 2]).await;
+    let correct = |file: &mut ClusterFile| file.name = "name-0".into();
+    cluster.stop(1).await;
+    cluster.change_file(1, correct);
+    cluster.start(1).await;
+    cluster.until_ready(0).await;
+    // The majority has raised the feature level, in a log that the third node does not share.
+    let ended = cluster.ended(2).await;
+    assert!(matches!(ended, Err(ServerError::Forked(_))), "{ended:?}");
+    cluster.change_file(2, correct);
+    cluster.start(2).await;
+    cluster.until_ready(2).await;
+    wait_for_metric(&cluster, "annulet_peers_disagreeing", [0, 0, 0]).await;
 }
 
 #[tokio::test]
 async fn different_address_in_a_cluster_file_is_not_a_disagreement() {
     let cluster = three_nodes(|file| file.members[1].address = "localhost:1".into()).await;
     wait_for_metric(&cluster, "annulet_peers_heard", [2, 2, 1]).await;
-    wait_for_metric(&cluster, "annulet_peers_disagreeing", [0, 0, 0]).await;
-}
-
-#[tokio::test]
-async fn different_epoch_is_not_a_disagreement() {
-    let cluster = three_nodes(|file| file.epoch = 2).await;
-    wait_for_metric(&cluster, "annulet_peers_heard", [2, 2, 2]).await;
     wait_for_metric(&cluster, "annulet_peers_disagreeing", [0, 0, 0]).await;
 }
 

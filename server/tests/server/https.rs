@@ -9,7 +9,7 @@ use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::codec;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind};
-use annulet_server::Config;
+use annulet_server::{Config, Server};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
@@ -39,11 +39,11 @@ impl Cluster {
         let directory = tempfile::tempdir().unwrap();
         let authority = Authority::new();
         let config = alone(directory.path(), &authority);
-        // No epoch follows the first, so the view stays the same during a test.
-        let file = directory.path().join("cluster.toml");
-        let text = std::fs::read_to_string(&file).unwrap();
-        std::fs::write(file, format!("feature_level_max = 1\n{text}")).unwrap();
-        let server = Running::start(change(config)).await;
+        let server = Server::bind(change(config)).await.unwrap();
+        let readiness = server.readiness();
+        let server = Running::serve(server);
+        // After the epoch that raises the feature level, the view stays the same.
+        eventually(async || readiness().is_some_and(|(is_ready, _)| is_ready)).await;
         Self {
             _directory: directory,
             authority,
@@ -114,7 +114,7 @@ async fn values_round_trip_over_http1_and_http2() {
         .post("/v1/ops", codec::encode(&request(vec![get("a")])))
         .await;
     let reply = got.reply();
-    assert_eq!((reply.cluster, reply.node, reply.epoch), (CLUSTER, NODE, 1));
+    assert_eq!((reply.cluster, reply.node, reply.epoch), (CLUSTER, NODE, 2));
     assert!(reply.time_ms.abs_diff(now_ms()) < 60_000);
     assert!(reply.load.in_flight < 10);
 }
@@ -337,7 +337,7 @@ async fn invalid_operations_are_refused_individually() {
     assert_eq!(value(&answers[0]), Some(most.into()));
 
     let mut behind = request(vec![get("a")]);
-    behind.epoch = 2;
+    behind.epoch = 3;
     let got = caller.post("/v1/ops", codec::encode(&behind)).await;
     assert_eq!(kind(&got.reply().results[0]), RefusalKind::Behind);
     let mut late = request(vec![get("a"), put("a", "1")]);
@@ -526,8 +526,8 @@ async fn view_endpoint_supports_compression_and_etags() {
     let mut caller = cluster.caller("client").await;
     let got = caller.get("/v1/view").await;
     let view = codec::decode_view(&got.body).unwrap();
-    assert_eq!((view.cluster, view.epoch), (CLUSTER, 1));
-    assert_eq!(got.headers["annulet-epoch"], "1");
+    assert_eq!((view.cluster, view.epoch), (CLUSTER, 2));
+    assert_eq!(got.headers["annulet-epoch"], "2");
     assert!(!got.headers.contains_key("content-encoding"));
 
     let mut asking = caller.request("GET", "/v1/view", Bytes::new());
@@ -588,6 +588,10 @@ async fn heartbeat_reply_includes_the_view_digest() {
 async fn metrics_count_requests_operations_and_refusals() {
     let cluster = Cluster::start().await;
     let mut caller = cluster.caller("client").await;
+    let text = caller.get("/metrics").await.body;
+    let text = String::from_utf8_lossy(&text);
+    let syncs = text.split("\nannulet_sync_seconds_count ").nth(1).unwrap();
+    let syncs: u64 = syncs.lines().next().unwrap().parse().unwrap();
     caller
         .operations(vec![put("a", "1"), get("a"), get(""), get("")])
         .await;
@@ -598,7 +602,7 @@ async fn metrics_count_requests_operations_and_refusals() {
         "annulet_writes_total 1",
         "annulet_reads_total 3",
         "annulet_refusals_total{kind=\"too_large\"} 2",
-        "annulet_sync_seconds_count 1",
+        &format!("annulet_sync_seconds_count {}", syncs + 1),
         "annulet_connections 1",
         "annulet_writes_queued 0",
     ] {

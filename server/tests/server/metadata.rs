@@ -28,13 +28,10 @@ use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// Three nodes that decide no epoch by themselves.
+/// Three nodes at epoch 2, which has raised the feature level.
 async fn three_nodes() -> Many {
     let mut cluster = Many::prepare(3, |config| config);
-    for at in 0..3 {
-        cluster.change_file(at, |file| file.feature_level_max = Some(1));
-        cluster.start(at).await;
-    }
+    cluster.start_all().await;
     cluster
 }
 
@@ -76,7 +73,7 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
     let mut admin = cluster.caller(1, "admin").await;
     let before = view(&mut admin).await;
     let first = commit_change(&mut admin, create(1, "carts")).await;
-    assert_eq!((first.epoch, first.bucket.number), (2, 2));
+    assert_eq!((first.epoch, first.bucket.number), (3, 2));
     // Retrying the same change is idempotent. A different change with that name is refused.
     assert_eq!(commit_change(&mut admin, create(1, "carts")).await, first);
     let conflict = (409, FailureKind::Conflict);
@@ -94,7 +91,7 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         ..SetBucket::default()
     };
     let set = commit_change(&mut admin, asked(4, BucketCommand::Set(set))).await;
-    assert_eq!((set.epoch, set.bucket.ttl_ms), (3, Some(5_000)));
+    assert_eq!((set.epoch, set.bucket.ttl_ms), (4, Some(5_000)));
     let mut newest = view(&mut admin).await;
     for at in 0..3 {
         let caller = Mutex::new(cluster.caller(at, "client").await);
@@ -103,7 +100,7 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         let found = deltas(&mut caller, before.point()).await;
         let numbers = found.records.iter().map(|bytes| EpochRecord::decode(bytes));
         let numbers: Vec<_> = numbers.map(|record| record.unwrap().number).collect();
-        assert_eq!((numbers, found.fork, found.first), (vec![2, 3], false, 1));
+        assert_eq!((numbers, found.fork, found.first), (vec![3, 4], false, 1));
     }
     newest.tip.hash.0[0] ^= 1;
     assert!(deltas(&mut admin, newest.point()).await.fork);
@@ -112,7 +109,7 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         number: Some(2),
     };
     let gone = commit_change(&mut admin, asked(5, BucketCommand::Delete(gone))).await;
-    assert_eq!((gone.epoch, gone.bucket.name.as_str()), (4, "carts"));
+    assert_eq!((gone.epoch, gone.bucket.name.as_str()), (5, "carts"));
     let again = commit_change(&mut admin, create(6, "carts")).await;
     assert_eq!(again.bucket.number, 3, "a bucket number must not be reused");
 }
@@ -218,7 +215,7 @@ async fn change_needs_a_voter_majority_and_restarted_nodes_catch_up() {
     cluster.start(2).await;
     let mut late = cluster.caller(2, "client").await;
     let mut ahead = request(vec![get("k")]);
-    ahead.epoch = 2;
+    ahead.epoch = 3;
     let answers = results(&mut late, &ahead).await;
     assert!(matches!(answers[0], Answer::Absent(_)), "{answers:?}");
     commit_change(&mut admin, create(2, "more")).await;
@@ -369,9 +366,8 @@ async fn epoch_lookup_continues_after_its_first_request_is_cancelled() {
 async fn peer_that_withholds_newer_epochs_does_not_block_a_lookup() {
     let (cluster, third) = two_of_three().await;
     let heartbeat = Heartbeat {
-        epoch: 2,
+        epoch: 3,
         hash: EpochHash([1; 16]),
-        first: 1,
         ..heartbeat(NodeId(2))
     };
     let mut peer = cluster.caller(0, "peer").await;
@@ -398,7 +394,7 @@ async fn unknown_epoch_is_refused_and_its_lookups_are_rate_limited() {
     }
     let looked = metric(&mut caller, LOOKUPS).await;
     assert!((1..25).contains(&looked), "{looked} lookups");
-    assert_eq!(metric(&mut caller, "annulet_epoch ").await, 1);
+    assert_eq!(view(&mut caller).await.epoch, 2);
 }
 
 #[tokio::test]

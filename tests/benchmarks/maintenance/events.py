@@ -126,7 +126,7 @@ def join(scene: Scene) -> Iterator[Action]:
 @contextmanager
 def move(scene: Scene) -> Iterator[Action]:
     scene.resize(4)
-    yield lambda: scene.copy("bucket move thin --replicas 3 --clients-upgraded")
+    yield lambda: scene.copy("bucket move thin --replicas 3")
 
 
 @contextmanager
@@ -139,7 +139,7 @@ def leave(scene: Scene) -> Iterator[Action]:
 def rebuild(scene: Scene) -> Iterator[Action]:
     scene.resize(4)
     # With two replicas, the loss of one would block the rebuild. The case `move` may have run.
-    scene.tool("bucket move thin --replicas 3 --clients-upgraded", code=None)
+    scene.tool("bucket move thin --replicas 3", code=None)
     node = max(scene.nodes.all())
     address = scene.nodes.addresses.pop(node)
     scene.nodes.kill(node)

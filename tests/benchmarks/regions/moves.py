@@ -52,7 +52,7 @@ def measure(cluster: Sites, count: int, moves: Sequence[str], rate: float = RATE
         time.sleep(BASELINE_SECONDS)
         marks.append((time.monotonic(), cluster.wan.bytes))
         for options in moves:
-            cluster.cli(f"bucket move orders {options} --clients-upgraded")
+            cluster.cli(f"bucket move orders {options}")
             marks.append((time.monotonic(), cluster.wan.bytes))
     finally:
         stop.touch()

@@ -43,7 +43,7 @@ const EPISODES: usize = 6;
 const KEYS: usize = 5;
 const PERMANENT_KEYS: usize = 2;
 
-/// A rule that is broken on purpose. Most are how release 0.2.0 behaves.
+/// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A node that has heard no peer sweeps by its own clock.

@@ -47,7 +47,7 @@ pub struct Seeds {
     pub options: Options,
     /// Seeds of the long tier.
     pub count: u64,
-    /// Seeds of the quick tier. They should be enough for all but the rarest events to happen.
+    /// Seeds of the short tier. They should be enough for all but the rarest events to happen.
     pub covered: u64,
     /// Returns the required events that did not occur.
     pub missing: fn(&Coverage) -> Vec<String>,

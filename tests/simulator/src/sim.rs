@@ -171,8 +171,7 @@ pub struct Options {
     pub two_versions: bool,
     /// Last-write-wins gets and writes outside sessions run in batches.
     pub batches: bool,
-    /// Anti-entropy, crash recovery and purging run, at the newest feature level. The seed then
-    /// decides `elastic` and `batches`.
+    /// Anti-entropy, crash recovery and purging run. The seed then decides `elastic` and `batches`.
     pub repair: bool,
     /// Buckets evict or have quotas. It requires `repair`.
     pub size_limits: bool,

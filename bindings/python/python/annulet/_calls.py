@@ -547,14 +547,13 @@ class ClientCalls:
 
         - `replicas`: the new replication factor in each region, 1 to 7.
         - `regions`: the new home regions, or `["current"]`. `["all"]` or `[]` means every region.
-        - `clients_upgraded`: must be true. It confirms that no client up to version 0.4 needs the
-          bucket. Such clients do not see it while it moves, and their backups omit it.
+        - `clients_upgraded`: has no effect.
 
         The cluster finishes the move in the background: see `bucket_move_status`. Raises `Conflict`
         if another move is in progress, or if the bucket already has these settings.
         """
         homes = None if regions is None else _many(regions, "region")
-        return self._run(self._native.move_bucket(name, replicas, homes, clients_upgraded))
+        return self._run(self._native.move_bucket(name, replicas, homes))
 
     def cancel_bucket_move(self, name: str) -> Any:
         """Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.

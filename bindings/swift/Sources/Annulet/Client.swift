@@ -165,16 +165,14 @@ public final class Client: Sendable {
     ///   - name: The bucket's name.
     ///   - replicas: The new replication factor in each region, 1 to 7.
     ///   - regions: The new home regions, or `["current"]`. `["all"]` or `[]` means every region.
-    ///   - clientsUpgraded: Must be `true`. It confirms that no client up to version 0.4 needs the
-    ///     bucket. Such clients do not see it while it moves, and their backups omit it.
+    ///   - clientsUpgraded: It has no effect.
     /// - Throws: ``AnnuletError`` of kind `conflict` if another move is in progress, or if the
     ///   bucket already has these settings.
     public func moveBucket(
         _ name: String, replicas: Int? = nil, regions: [String]? = nil,
         clientsUpgraded: Bool = false
     ) async throws {
-        let options = BucketMoveOptions(
-            replicas: replicas.map(Int64.init), regions: regions, clientsUpgraded: clientsUpgraded)
+        let options = BucketMoveOptions(replicas: replicas.map(Int64.init), regions: regions)
         try await run { try await self.native.moveBucket(token: $0, name: name, options: options) }
     }
 

@@ -34,8 +34,7 @@ pub(crate) struct MoveArgs {
     /// New home regions, or `all`. The bucket is erased from the regions that it leaves
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     regions: Vec<String>,
-    /// Confirm that no client up to version 0.4 needs the bucket: those do not see it while it
-    /// moves, and their backups omit it. Required to start a move
+    /// It has no effect
     #[arg(long)]
     clients_upgraded: bool,
     /// Only show what would be copied, and the disk space afterwards
@@ -102,7 +101,6 @@ pub(super) async fn run(client: &Client, args: MoveArgs, common: &Common) -> Res
             if args.dry_run {
                 return finish(&object, Exit::Done, common);
             }
-            check_acknowledged(&args)?;
         }
         let started = if args.ignore_space {
             client.move_bucket_ignoring_space(name, &spec).await
@@ -135,18 +133,6 @@ pub(super) async fn erase_after_deletion(
     let started = client.erase_deleted_buckets().await;
     started.map_err(|error| Failure::from(error).advise(advice))?;
     follow(client, None, false, object, common).await
-}
-
-fn check_acknowledged(args: &MoveArgs) -> Result<(), Failure> {
-    if args.clients_upgraded {
-        return Ok(());
-    }
-    let why = "clients up to version 0.4 do not see a bucket while it moves: their calls on it \
-               fail, and their backups omit it";
-    Err(Failure::usage(why).advise(
-        "upgrade all clients, gateways and backup jobs first, then repeat this with \
-         --clients-upgraded",
-    ))
 }
 
 fn refused_move(error: annulet::Error) -> Failure {

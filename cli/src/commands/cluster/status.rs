@@ -19,7 +19,6 @@ use crate::{output, units};
 use annulet::admin::{FeatureStatus, RepairStatus};
 use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
 use annulet::{BucketPolicy, Client};
-use annulet_protocol::features::SURVEY;
 use annulet_protocol::regions::includes;
 use blocked::Blocked;
 use clap::Args;
@@ -95,7 +94,7 @@ pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Resul
 
 pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let view = client.view();
-    let is_large = view.members.len() > NODES_LISTED && view.feature_level() >= SURVEY;
+    let is_large = view.members.len() > NODES_LISTED;
     // Programs rely on the list of members in the JSON output.
     let condition = if args.summary || is_large && !args.all && !json {
         summary::show(client, json).await?

@@ -9,7 +9,6 @@ use crate::transfer::backup::RESUME;
 use crate::transfer::backup::manifest::{Policy, SavedBucket};
 use annulet::admin::{BucketSpec, View};
 use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
-use annulet_protocol::features::{PURGE, SIZE_LIMIT, SUPPORTED};
 use annulet_protocol::limits::BUCKETS_MAX;
 use annulet_protocol::regions::{ALL, CURRENT, includes};
 use serde_json::{Value, json};
@@ -171,23 +170,17 @@ impl Target<'_> {
         client: &Client,
         warnings: &mut Vec<String>,
     ) -> Result<u32, Failure> {
-        let mut applied = self.apply(client, SUPPORTED).await;
-        let is_invalid = |error: &annulet::Error| error.kind() == ErrorKind::InvalidInput;
-        let feature_level = client.view().feature_level();
-        if applied.as_ref().is_err_and(is_invalid) && feature_level < SUPPORTED {
-            applied = self.apply(client, feature_level).await;
-        }
-        let bucket = applied.map_err(refused)?;
+        let bucket = self.apply(client).await.map_err(refused)?;
         warnings.extend(self.warnings(&bucket, &client.view()));
         Ok(bucket.number)
     }
 
-    /// Applies the saved settings that a cluster at this feature level supports.
-    async fn apply(&self, client: &Client, feature_level: u32) -> annulet::Result<BucketPolicy> {
+    /// Applies the saved settings.
+    async fn apply(&self, client: &Client) -> annulet::Result<BucketPolicy> {
         let policy = &self.policy;
         let ttl = policy.ttl_ms.map(Duration::from_millis);
-        let grace = (feature_level >= PURGE).then(|| Duration::from_millis(policy.grace_ms));
-        let max_bytes = policy.max_bytes.filter(|_| feature_level >= SIZE_LIMIT);
+        let grace = Some(Duration::from_millis(policy.grace_ms));
+        let max_bytes = policy.max_bytes;
         let evict = max_bytes.map(|_| policy.evict);
         if let Some(existing) = &self.existing {
             let current = Policy::of(existing, &client.view());

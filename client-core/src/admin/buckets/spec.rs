@@ -8,7 +8,6 @@ use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::bucket_settings::BucketSettings;
 use annulet_protocol::features;
 use annulet_protocol::level::Level;
-use annulet_protocol::regions::ALL;
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::size_limit::{EVICTING_GRACE_MS, SizeLimit};
 use annulet_protocol::view::View;
@@ -125,8 +124,7 @@ impl BucketSpec {
         }
     }
 
-    /// The validated settings of a new bucket. They omit whatever would needlessly require a higher
-    /// feature level.
+    /// The validated settings of a new bucket.
     pub(super) fn for_new(&self, name: &str, default_replicas: u8) -> Result<BucketSettings> {
         let mut settings = self.settings()?;
         settings.replicas.get_or_insert(default_replicas);
@@ -150,10 +148,6 @@ impl BucketSpec {
         }
         .and_then(|()| bucket.validate())
         .map_err(invalid)?;
-        settings.evict = evict.then_some(true);
-        if settings.regions == [ALL] {
-            settings.regions.clear();
-        }
         Ok(settings)
     }
 
@@ -258,48 +252,39 @@ impl From<&BucketOptions> for BucketSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
-    use annulet_protocol::metadata::BucketCommand;
-    use annulet_protocol::size_limit::CreateWithLimit;
 
-    /// The command for a cluster of older nodes.
-    fn cache(change: fn(&mut BucketSpec)) -> Result<BucketCommand> {
+    fn cache(change: fn(&mut BucketSpec)) -> Result<BucketSettings> {
         let mut spec = BucketSpec::cache(4096);
         change(&mut spec);
-        let action = BucketAction::Create(ConfigureBucket {
-            name: "b".into(),
-            number: None,
-            settings: spec.for_new("b", 3)?,
-        });
-        Ok(action.commands_at(features::BASE).0)
+        spec.for_new("b", 3)
     }
 
     #[test]
     fn each_explicit_setting_overrides_one_default_of_a_cache() {
         #[track_caller]
-        fn check(change: fn(&mut BucketSpec), effect: fn(&mut CreateWithLimit)) {
-            let mut expected = CreateWithLimit {
-                bucket: BucketPolicy::new(0, "b"),
+        fn check(change: fn(&mut BucketSpec), effect: fn(&mut BucketSettings)) {
+            let mut expected = BucketSettings {
+                mode: Some(Mode::Lww),
+                replicas: Some(3),
+                durability: Some(Durability::Async),
                 grace_ms: Some(300_000),
-                limit: SizeLimit::new(4096, true),
+                max_bytes: Some(4096),
+                evict: Some(true),
+                ..BucketSettings::default()
             };
-            expected.bucket.durability = Durability::Async;
             effect(&mut expected);
-            assert_eq!(
-                cache(change).unwrap(),
-                BucketCommand::CreateWithLimit(expected)
-            );
+            assert_eq!(cache(change).unwrap(), expected);
         }
         check(|_| (), |_| ());
-        check(|s| s.evict = Some(false), |c| c.limit.evict = false);
-        check(|s| s.max_bytes = Some(2048), |c| c.limit.max_bytes = 2048);
+        check(|s| s.evict = Some(false), |c| c.evict = Some(false));
+        check(|s| s.max_bytes = Some(2048), |c| c.max_bytes = Some(2048));
         check(
             |s| s.durability = Some(Durability::Group),
-            |c| c.bucket.durability = Durability::Group,
+            |c| c.durability = Some(Durability::Group),
         );
         check(
             |s| s.read_level = Some(Level::One),
-            |c| c.bucket.read_level = Level::One,
+            |c| c.read_level = Some(Level::One),
         );
         check(
             |s| s.grace = Some(Duration::from_secs(10)),
@@ -325,15 +310,6 @@ mod tests {
         check(
             |s| (s.cache, s.mode, s.evict) = (None, Some(Mode::Lww), Some(true)),
             "without a size limit",
-        );
-    }
-
-    #[test]
-    fn a_bucket_without_a_limit_uses_a_command_that_older_nodes_know() {
-        let command = cache(|s| (s.cache, s.mode, s.evict) = (None, Some(Mode::Lww), Some(false)));
-        assert_eq!(
-            command.unwrap(),
-            BucketCommand::Create(BucketPolicy::new(0, "b"))
         );
     }
 }

@@ -1,12 +1,11 @@
-//! Converts between actions and commands. Releases up to 0.4.0 have a pair of commands for each
-//! group of settings. Their clients send those, and their nodes know no others.
+//! Converts commands to actions. Below feature level 5, clients of 0.7.0 send a pair of commands
+//! for each group of settings.
 
 use super::{BucketAction, BucketSettings, ConfigureBucket};
 use crate::bucket::Bucket;
-use crate::features::BUCKET_SETTINGS;
-use crate::metadata::{BucketCommand, CreateWithGrace, SetBucket, SetWithGrace};
-use crate::regions::{ALL, CreateWithRegions, SetRegions};
-use crate::size_limit::{CreateWithLimit, SetWithLimit, SizeLimit};
+use crate::metadata::{BucketCommand, SetBucket};
+use crate::regions::{ALL, SetRegions};
+use crate::size_limit::SizeLimit;
 
 impl BucketCommand {
     /// What the command asks for. `None` if it is of a later release.
@@ -35,32 +34,6 @@ impl BucketCommand {
             Self::SetRegions(old) => BucketAction::Set(changed_regions(old)),
             Self::Unknown => return None,
         })
-    }
-}
-
-impl BucketAction {
-    /// The command of this release.
-    pub fn command(self) -> BucketCommand {
-        match self {
-            Self::Create(configure) => BucketCommand::CreateWith(configure),
-            Self::Set(configure) => BucketCommand::SetWith(configure),
-            Self::Delete(delete) => BucketCommand::Delete(delete),
-            Self::Move(command) => BucketCommand::Move(command),
-            Self::CancelMove(command) => BucketCommand::CancelMove(command),
-        }
-    }
-
-    /// The command that every node at this feature level knows. Below [`BUCKET_SETTINGS`], a change
-    /// of regions together with other settings needs a second command, and a change omits the fixed
-    /// settings.
-    pub fn commands_at(self, level: u32) -> (BucketCommand, Option<BucketCommand>) {
-        let required = self.requirement().map_or(0, |required| required.level);
-        let is_old = level.max(required) < BUCKET_SETTINGS;
-        match self {
-            Self::Create(configure) if is_old => (old_create(configure), None),
-            Self::Set(configure) if is_old => old_set(configure),
-            action => (action.command(), None),
-        }
     }
 }
 
@@ -124,66 +97,4 @@ fn changed_regions(set: &SetRegions) -> ConfigureBucket {
             ..BucketSettings::default()
         },
     }
-}
-
-fn old_create(create: ConfigureBucket) -> BucketCommand {
-    let settings = create.settings;
-    let bucket = settings.new_bucket(0, &create.name);
-    let evict = settings.evict.unwrap_or(false);
-    let limit = settings.max_bytes.map(|bytes| SizeLimit::new(bytes, evict));
-    match (limit, settings.grace_ms) {
-        (limit, grace_ms) if !settings.regions.is_empty() => {
-            BucketCommand::CreateWithRegions(CreateWithRegions {
-                bucket,
-                grace_ms,
-                limit,
-                regions: settings.regions,
-            })
-        }
-        (Some(limit), grace_ms) => BucketCommand::CreateWithLimit(CreateWithLimit {
-            bucket,
-            grace_ms,
-            limit,
-        }),
-        (None, Some(grace_ms)) => {
-            BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms })
-        }
-        (None, None) => BucketCommand::Create(bucket),
-    }
-}
-
-fn old_set(change: ConfigureBucket) -> (BucketCommand, Option<BucketCommand>) {
-    let settings = change.settings;
-    let unchanged = SetBucket {
-        name: change.name.clone(),
-        number: change.number,
-        ..SetBucket::default()
-    };
-    let set = SetBucket {
-        read_level: settings.read_level,
-        write_level: settings.write_level,
-        ttl_ms: settings.ttl_ms,
-        ..unchanged.clone()
-    };
-    let others = match settings.grace_ms {
-        grace_ms if settings.has_size_limit() => BucketCommand::SetWithLimit(SetWithLimit {
-            set,
-            grace_ms,
-            max_bytes: settings.max_bytes,
-            evict: settings.evict,
-        }),
-        Some(grace_ms) => BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }),
-        None => BucketCommand::Set(set),
-    };
-    if settings.regions.is_empty() {
-        return (others, None);
-    }
-    let regions = BucketCommand::SetRegions(SetRegions {
-        name: change.name,
-        // This command requires the number, which clients always give.
-        number: change.number.unwrap_or(0),
-        regions: settings.regions,
-    });
-    let has_others = others != BucketCommand::Set(unchanged);
-    (regions, has_others.then_some(others))
 }

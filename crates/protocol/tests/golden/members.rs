@@ -179,6 +179,4 @@ fn report_from_an_older_epoch_does_not_count_as_drained() {
     assert!(says(8, false).has_handed_over(7));
     assert!(!says(6, false).has_handed_over(7));
     assert!(!says(7, true).has_handed_over(7));
-    let of_earlier_version = says(0, false);
-    assert!(of_earlier_version.has_handed_over(7));
 }

@@ -2,7 +2,7 @@
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::encode;
-use annulet_protocol::features::{Features, SIZE_LIMIT};
+use annulet_protocol::features::Features;
 use annulet_protocol::metadata::{BucketChange, BucketCommand, SetBucket};
 use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
 use serde::{Serialize, de::DeserializeOwned};
@@ -57,7 +57,7 @@ fn a_limit_and_its_removal_keep_their_encoding_in_a_record() {
 #[test]
 fn a_view_lists_limits_by_bucket_and_omits_an_empty_list() {
     let mut features = Features::default();
-    features.set_level(SIZE_LIMIT);
+    features.set_level(3);
     check(&features, &[b"\x81\xa5level\x03"]);
     features.set_size_limit(5, Some(SizeLimit::new(4096, true)));
     features.set_size_limit(2, Some(SizeLimit::new(4096, false)));

@@ -256,8 +256,7 @@ impl HintBatch {
         };
         let name = key.slice(key.len() - name.len()..);
         let sent = hint.record.sent();
-        let operation =
-            StreamedEntry::from(hint.record).brings(number, name, Source::of_handoff(view));
+        let operation = StreamedEntry::from(hint.record).brings(number, name, Source::Handoff);
         let targets = ReplicaSet::of(view, bucket, hash);
         let bytes = key.len() + value_bytes(&operation);
         if targets.contains(self.target) {

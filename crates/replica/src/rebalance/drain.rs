@@ -31,7 +31,6 @@ use crate::repair::unreadable::{self, Gap, Part};
 use crate::rules::Task;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -534,7 +533,7 @@ impl Round {
             self.fill(store, view);
         }
         if !self.asked.is_empty() {
-            self.sends = Some(Source::of_handoff(view));
+            self.sends = Some(Source::Handoff);
             return Ok(self);
         }
         let note = self.corruption_note();
@@ -659,9 +658,7 @@ impl Entry {
 /// The replicas in a node's own region, which suffice for a drain: anti-entropy carries to the
 /// other regions whatever only this node had.
 fn local_replicas(view: &View, own: NodeId, replicas: &ReplicaSet) -> Option<ReplicaSet> {
-    let member = view
-        .member(own)
-        .filter(|_| view.feature_level() >= REGIONS)?;
+    let member = view.member(own)?;
     let mut tables = view.table.regions.iter();
     replicas.only(tables.position(|table| table.region == member.region)?)
 }

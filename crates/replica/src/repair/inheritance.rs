@@ -77,7 +77,7 @@ impl Inheritance {
             let (range_state, replicas) = range_state_in(view, marks, replica.node, range)?;
             let joint = view.table.joint(range.partition);
             let is_local = joint.is_some_and(|joint| sources::is_local(view, joint));
-            (range_state.awaits_marks && !fault!(replica, MarksNotInherited)).then(|| Heir {
+            (range_state.awaits_marks && replica.inherits_marks()).then(|| Heir {
                 range,
                 local: replicas.region_of(replica.node).filter(|_| is_local),
                 replicas,

@@ -181,7 +181,7 @@ pub(crate) fn range_state_in(
     let (from, _) = (range.partition < partitions)
         .then(|| KeyHash::token_range(range.partition, partitions))?;
     let replicas = ReplicaSet::of(view, bucket, from);
-    let range_state = || marks.range_state(view, node, bucket, from, &replicas);
+    let range_state = || marks.range_state(node, bucket, from, &replicas);
     let range_state = replicas.contains(node).then(range_state)?;
     Some((range_state, replicas))
 }

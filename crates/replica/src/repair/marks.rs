@@ -13,7 +13,6 @@
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError, after_prefix};
 use annulet_protocol::bucket::{Bucket, Durability};
-use annulet_protocol::features;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::timestamp::Stamp;
@@ -69,14 +68,11 @@ pub enum Loss {
 
 impl Loss {
     /// The loss to recover from at startup.
-    ///
-    /// Below feature level 2 the peers may lack anti-entropy. A mere unclean stop then starts no
-    /// recovery, which could block reads until the upgrade ends.
-    pub fn after(torn_tail: bool, unclean_stop: bool, view: &View) -> Option<Self> {
+    pub fn after(torn_tail: bool, unclean_stop: bool) -> Option<Self> {
         if torn_tail {
             return Some(Self::Synced);
         }
-        (unclean_stop && view.feature_level() >= features::PURGE).then_some(Self::Async)
+        unclean_stop.then_some(Self::Async)
     }
 }
 
@@ -182,7 +178,6 @@ impl RangeMarks {
     /// The range state of `node`, which is among `replicas`, at a position of a bucket.
     pub fn range_state(
         &self,
-        view: &View,
         node: NodeId,
         bucket: &Bucket,
         hash: KeyHash,
@@ -191,14 +186,13 @@ impl RangeMarks {
         let marks = self.at(bucket.number, hash);
         let mut current = replicas.regions.iter();
         let complete = replicas.next.is_none() || current.any(|list| list.nodes.contains(&node));
-        let purges = || view.feature_level() >= features::PURGE;
         // Every quorum of a joint configuration includes a majority of the current replicas, so a
         // future replica can put off its recovery until the move completes.
         let loss = self.loss_in(bucket, marks).filter(|_| complete);
         LocalRangeState {
             marks,
             complete,
-            awaits_marks: !complete && marks.inherited != replicas.epoch && purges(),
+            awaits_marks: !complete && marks.inherited != replicas.epoch,
             loss,
         }
     }

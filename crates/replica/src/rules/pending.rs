@@ -10,7 +10,6 @@ use crate::rebalance::page;
 use crate::storage::layout::siblings as siblings_layout;
 use crate::storage::{Batch, Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::features;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::GRACE_MS_MIN;
@@ -176,8 +175,7 @@ fn refuse_age(context: RequestContext<'_>, bucket: u32, age_ms: u64) -> Option<R
         return None;
     }
     let grace_ms = context.view.grace_ms(bucket);
-    let purges = context.view.feature_level() >= features::PURGE;
-    (purges && age_ms >= grace_ms - grace_ms / 8).then(|| {
+    (age_ms >= grace_ms - grace_ms / 8).then(|| {
         let why = format!(
             "the write is {age_ms} ms old, too old for a grace period of {grace_ms} ms; \
              check the client's clock, or raise the bucket's grace period"

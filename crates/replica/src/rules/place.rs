@@ -34,6 +34,12 @@ impl<'a> KeyLocation<'a> {
 }
 
 impl Replica {
+    /// False only under a deliberate fault. Inheriting also brings the sources of a move to its
+    /// epoch, which would hide a missing fence.
+    pub(crate) fn inherits_marks(&self) -> bool {
+        !fault!(self, MarksNotInherited) && !fault!(self, CopiedUnfenced)
+    }
+
     /// Locates a key, and checks that this node serves it. `asked` is the request's epoch and the
     /// bucket modes that the operation supports.
     pub(super) fn place<'a>(
@@ -65,9 +71,9 @@ impl Replica {
             return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
         let marks = context.marks;
-        let range_state = marks.range_state(context.view, self.node, bucket, hash, &replicas);
+        let range_state = marks.range_state(self.node, bucket, hash, &replicas);
         let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
-        let awaits_marks = range_state.awaits_marks && !fault!(self, MarksNotInherited);
+        let awaits_marks = range_state.awaits_marks && self.inherits_marks();
         if awaits_marks || context.unready.iter().any(unready) {
             return Err(Refusal::unready());
         }

@@ -325,6 +325,9 @@ fn future_replica_accepts_writes_until_the_move_is_aborted() {
     };
     rig.view.table.open(next, EPOCH);
     let (answers, _) = rig.write_all(EPOCH, &write);
+    assert_eq!(refused(&answers[0]), Some(RefusalKind::Behind));
+    rig.marks = crate::testing::inherited(&rig.view);
+    let (answers, _) = rig.write_all(EPOCH, &write);
     assert_eq!(answers, [WRITTEN]);
     rig.view.table.settle(partition, false, EPOCH);
     let (answers, _) = rig.write_all(EPOCH, &write);

@@ -3,7 +3,6 @@
 use super::{Rejection, moves, regions};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::bucket_settings::{BucketAction, BucketSettings, ConfigureBucket};
-use annulet_protocol::features::PURGE;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{GRACE_FROM_TTL_MS_MIN, GRACE_MS};
 use annulet_protocol::metadata::{BucketChange, BucketDefaults, BucketGone, BucketGrace};
@@ -37,7 +36,7 @@ pub(super) fn changes(view: &View, action: &BucketAction) -> Result<Vec<BucketCh
 
 /// The grace period that a new bucket derives from its default TTL, if that is shorter than the
 /// default grace period.
-pub fn default_grace_ms(bucket: &Bucket) -> Option<u64> {
+fn default_grace_ms(bucket: &Bucket) -> Option<u64> {
     let ttl_ms = bucket.ttl_ms.filter(|ttl_ms| *ttl_ms < GRACE_MS)?;
     Some(ttl_ms.max(GRACE_FROM_TTL_MS_MIN))
 }
@@ -56,7 +55,7 @@ fn created(view: &View, create: &ConfigureBucket) -> Result<Vec<BucketChange>, R
     let default_grace_ms = if evict {
         Some(EVICTING_GRACE_MS)
     } else {
-        default_grace_ms(&bucket).filter(|_| view.feature_level() >= PURGE)
+        default_grace_ms(&bucket)
     };
     let mut changes = vec![BucketChange::Created(bucket)];
     if limit.is_some() {

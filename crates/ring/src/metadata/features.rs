@@ -1,19 +1,22 @@
 //! Raises the cluster's feature level once all members support a higher one.
 //!
+//! A silent member delays a raise, except the one to [`MINIMUM`], below which no node serves. That
+//! raise needs only a majority of the voters.
+//!
 //! A report becomes false only if a node is downgraded within one disk format. Its next heartbeat
 //! replaces the report; if the raise comes first, the node stops following the log at that record.
 //!
 //! A raise is proposed on top of the view whose members were checked, so it loses against a
 //! concurrent join and is then checked again, with the new member.
 
-use super::command::{Rejection, after};
-use annulet_protocol::features::{BASE, Holdout, SUPPORTED};
+use super::command::after;
+use annulet_protocol::features::{BASE, Holdout, MINIMUM, SUPPORTED};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{EpochRecord, MemberChange};
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeMap;
 
-/// The most nodes that a rejection names.
+/// The most nodes that an obstacle names.
 const NAMED_MAX: usize = 8;
 
 /// The feature levels that members have reported.
@@ -32,6 +35,19 @@ impl Reports {
         }
     }
 
+    /// Drops the report of a node that no longer answers.
+    pub fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
+    }
+
+    /// The members that have not reported `level`, with the voters first.
+    pub fn unconfirmed(&self, view: &View, level: u32) -> Vec<NodeId> {
+        let ids = counted(view).map(|member| member.id);
+        let mut ids: Vec<_> = ids.filter(|id| self.0.get(id) < Some(&level)).collect();
+        ids.sort_by_key(|id| !view.tip.keepers.contains(id));
+        ids
+    }
+
     /// The members that keep the cluster below `level`, in order of id.
     pub fn holdouts<'a>(
         &'a self,
@@ -44,36 +60,54 @@ impl Reports {
     }
 
     /// The record that raises the cluster to the highest level that all members support. `None` if
-    /// it is at that level.
+    /// it is at that level, or there is an [obstacle](Self::obstacle).
     pub fn raise(&self, view: &View, change: ChangeId) -> Option<EpochRecord> {
         let levels = counted(view).map(|member| self.level_of(view, member));
         let level = levels.min()?.min(SUPPORTED);
-        (level > view.feature_level()).then(|| EpochRecord {
+        (level > view.feature_level() && self.obstacle(view).is_none()).then(|| EpochRecord {
             feature_level: Some(level),
             ..after(view, change)
         })
     }
 
-    /// Rejects a `setting` that needs `level`, and names the nodes to upgrade.
-    pub fn rejection(&self, view: &View, setting: &str, level: u32) -> Rejection {
-        let mut holdouts = self.holdouts(view, level);
+    /// Why a cluster below [`MINIMUM`] cannot rise to it, and what to do.
+    pub fn obstacle(&self, view: &View) -> Option<String> {
+        let level = view.feature_level();
+        if level >= MINIMUM {
+            return None;
+        }
+        let mut holdouts = self.holdouts(view, MINIMUM);
         let named = holdouts.by_ref().take(NAMED_MAX);
         let mut named: Vec<_> = named.map(|holdout| holdout.to_string()).collect();
         match holdouts.count() {
             0 => {}
             more => named.push(format!("and {more} more")),
         }
-        Rejection::Invalid(format!(
-            "{}; upgrade or start these nodes, and the level rises by itself: {}",
-            requires(view, setting, level),
-            named.join(", ")
+        let voters = &view.tip.keepers;
+        let reported = voters.iter().filter(|id| self.0.contains_key(id)).count();
+        let remedy = if !named.is_empty() {
+            format!(
+                "upgrade or stop these nodes, or restart them without `feature_level_max`: {}",
+                named.join(", ")
+            )
+        } else if reported <= voters.len() / 2 {
+            // A node that votes in vain can no longer take a corrected cluster file.
+            "start a majority of the metadata voters, with the same cluster file if they have one, \
+             or run `annulet cluster recover` if they are permanently lost"
+                .into()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the cluster is at feature level {level}, and this version serves only from level \
+             {MINIMUM}; {remedy}"
         ))
     }
 
     /// Every member supports the cluster's level, whether or not it has reported.
     fn level_of(&self, view: &View, member: &Member) -> u32 {
         let reported = self.0.get(&member.id).copied();
-        reported.unwrap_or(BASE).max(view.feature_level())
+        reported.unwrap_or(MINIMUM).max(view.feature_level())
     }
 }
 
@@ -81,19 +115,6 @@ impl Reports {
 fn counted(view: &View) -> impl Iterator<Item = &Member> {
     let members = view.members.iter();
     members.filter(|member| member.state != MemberState::Lost)
-}
-
-/// Checks that the cluster's level allows a setting.
-pub(super) fn require(view: &View, setting: &str, level: u32) -> Result<(), String> {
-    if view.feature_level() < level {
-        return Err(requires(view, setting, level));
-    }
-    Ok(())
-}
-
-fn requires(view: &View, setting: &str, level: u32) -> String {
-    let current = view.feature_level();
-    format!("{setting} requires feature level {level}, but the cluster is at level {current}")
 }
 
 /// The level that a record states if it admits a node. A joining node writes that record itself,

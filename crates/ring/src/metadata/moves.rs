@@ -160,13 +160,6 @@ pub(super) fn propose(
 ) -> Result<BucketLayout, Rejection> {
     let target = target(view, bucket, command)?;
     check(view, bucket, &target)?;
-    if !command.clients_upgraded {
-        return Err(Rejection::Invalid(format!(
-            "clients up to 0.4 cannot use bucket `{}` while it moves, and their backups omit it: \
-             upgrade them, and confirm that with `clients_upgraded`",
-            bucket.name
-        )));
-    }
     Ok(target)
 }
 

@@ -198,7 +198,6 @@ mod tests {
     use super::*;
     use crate::cluster::Plan;
     use annulet_protocol::codec;
-    use annulet_protocol::features::REGIONS;
     use annulet_protocol::ids::{ClusterId, NodeId};
     use annulet_protocol::view::Member;
 
@@ -222,8 +221,7 @@ mod tests {
             members: (1..).zip(regions).map(member).collect(),
             buckets: vec![Bucket::new(1, "first"), Bucket::new(2, "second")],
         };
-        let mut view = plan.view().unwrap();
-        view.tip.features.set_level(REGIONS);
+        let view = plan.view().unwrap();
         crate::metadata::begin(view)
     }
 

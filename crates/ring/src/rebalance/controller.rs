@@ -34,7 +34,6 @@ use crate::metadata::activate;
 use crate::peers::overlay::SMALL_MAX;
 use crate::placement::planner::{Limits, Room};
 use crate::placement::replicas::{current_lists, next_lists};
-use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX};
 use annulet_protocol::metadata::{
@@ -242,7 +241,7 @@ pub fn leads(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> boo
 
 /// Whether the controller asks for streaming progress with a survey, and not each node directly.
 pub fn is_surveyed(view: &View) -> bool {
-    view.members.len() > SMALL_MAX && view.feature_level() >= SURVEY
+    view.members.len() > SMALL_MAX
 }
 
 impl Controller {

@@ -16,7 +16,6 @@ use crate::placement::layout::Layout;
 use crate::placement::replicas::{Nodes, current_lists};
 use crate::quorum::{is_enough_to_copy, majority};
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::features::REGIONS;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::View;
 use std::borrow::Cow;
@@ -191,7 +190,7 @@ pub fn named_lists(view: &View, partition: u32) -> Vec<(&str, Nodes)> {
 
 /// With one region, both rules are the same.
 fn has_local_moves(view: &View) -> bool {
-    view.feature_level() >= REGIONS && view.table.regions.len() > 1
+    view.table.regions.len() > 1
 }
 
 fn keeps_replicas(current: usize, next: usize) -> bool {

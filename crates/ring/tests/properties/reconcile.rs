@@ -526,16 +526,10 @@ fn lose_two(regions: &[u8], length: u8) -> (Cluster, Member) {
 }
 
 #[test]
-fn accepting_one_of_two_losses_in_two_regions_unblocks_the_moves() {
-    let (mut cluster, first) = lose_two(&[0, 0, 0, 1, 1, 1, 1], 3);
-    let rounds = cluster.converge(200).unwrap();
-    assert_eq!(rounds, 200, "moves should block until a loss is accepted");
-    cluster.change(vec![set(&first, MemberState::Lost)]);
+fn one_loss_in_each_of_two_regions_is_rebuilt_without_an_operator() {
+    let (mut cluster, _) = lose_two(&[0, 0, 0, 1, 1, 1, 1], 3);
     let rounds = cluster.converge(1_000).unwrap();
-    assert!(
-        rounds < 1_000,
-        "accepting one loss did not unblock the moves"
-    );
+    assert!(rounds < 1_000, "the moves wait for the other region");
     cluster.check_settled();
     assert_eq!(cluster.view.members.len(), 6);
 }

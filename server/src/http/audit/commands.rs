@@ -34,8 +34,7 @@ impl Command {
             BucketAction::Delete(_) => Self::named("bucket delete"),
             BucketAction::Move(to) => Self::named("bucket move")
                 .with("replicas", to.replicas)
-                .with_regions(&to.regions)
-                .with("clients_upgraded", to.clients_upgraded.then_some(true)),
+                .with_regions(&to.regions),
             BucketAction::CancelMove(_) => Self::named("bucket move --cancel"),
         };
         command.with_bucket(action.name())

@@ -36,7 +36,7 @@ pub(crate) const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Longer than any of these tests should take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A heartbeat from this node, without a metadata log.
+/// A heartbeat from this node, which is in the first epoch of another cluster file.
 pub(crate) fn heartbeat(node: NodeId) -> Heartbeat {
     Heartbeat {
         cluster: CLUSTER,
@@ -47,12 +47,12 @@ pub(crate) fn heartbeat(node: NodeId) -> Heartbeat {
         disk: DiskState::Ok,
         clock_off: false,
         hash: EpochHash::default(),
-        first: 0,
+        first: 1,
         generation: 0,
         store: None,
         known: None,
         peer_address: None,
-        feature_level: annulet_protocol::features::BASE,
+        feature_level: annulet_protocol::features::SUPPORTED,
         safe_ms: None,
         repair_lag: None,
         recovering: false,

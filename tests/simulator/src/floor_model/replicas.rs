@@ -5,7 +5,6 @@
 
 use crate::mixed::Mixed;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::features;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::message::{Answer, Operation};
@@ -370,7 +369,5 @@ fn view(mode: Mode) -> View {
             ..Bucket::new(BUCKET, "model")
         }],
     };
-    let mut view = plan.view().expect("the plan is valid");
-    view.tip.features.set_level(features::PURGE);
-    view
+    plan.view().expect("the plan is valid")
 }

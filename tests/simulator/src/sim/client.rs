@@ -327,14 +327,8 @@ impl Client {
         let mut core = Core::new(incarnation, view, home);
         core.check_one_in = 3;
         core.in_a_row = in_a_row;
-        // Some clients are of a version without queues. Deliberate faults show sooner when all are,
-        // because more rounds overlap.
-        let is_old = incarnation
-            .0
-            .iter()
-            .fold(0_u8, |all, byte| all ^ byte)
-            .is_multiple_of(3);
-        core.hot_keys.is_disabled = is_old || fault != Fault::None;
+        // Deliberate faults show sooner without queues, because more rounds overlap.
+        core.hot_keys.is_disabled = fault != Fault::None;
         core.clock.yields_within_skew = core.hot_keys.is_disabled;
         match fault {
             Fault::None => {}

@@ -5,7 +5,7 @@ use super::operator::Trouble;
 use super::scenario::{Micros, Scenario};
 use super::server::State;
 use super::world::{Event, World, stream};
-use annulet_protocol::features::{BASE, SIZE_LIMIT, SUPPORTED};
+use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::ChangeId;
 use annulet_ring::metadata::features::Reports;
 use rand::Rng;
@@ -49,7 +49,7 @@ pub(super) fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
         scenario.add_repair(&mut of_repair);
     }
     if options.mixes_features {
-        scenario.add_operations(options, &mut of_features);
+        scenario.add_operations(&mut of_features);
         scenario.has_deep_ranges = of_features.random_bool(0.15);
         scenario.has_small_turns = of_features.random_bool(0.3);
     }
@@ -73,15 +73,8 @@ fn mix(mut options: Options, rng: &mut ChaCha8Rng) -> Options {
 
 impl Scenario {
     /// Adds what operators do beside any feature: upgrades, and cancelled decommissions.
-    fn add_operations(&mut self, options: Options, rng: &mut ChaCha8Rng) {
-        if rng.random_bool(0.15) {
-            let lowest = if options.size_limits {
-                SIZE_LIMIT
-            } else {
-                BASE
-            };
-            self.levels_behind = SUPPORTED - rng.random_range(lowest..SUPPORTED);
-        }
+    fn add_operations(&mut self, rng: &mut ChaCha8Rng) {
+        self.starts_a_level_behind = rng.random_bool(0.15);
         if self.elastic && rng.random_bool(0.5) {
             self.troubles.extend([Trouble::CancelDeparture; 2]);
         }
@@ -92,7 +85,7 @@ impl World {
     /// In a run that starts below the newest level, the level begins to rise during the workload.
     pub(crate) fn begin_upgrade(&mut self) {
         let scenario = &self.scenario;
-        if scenario.levels_behind > 0 {
+        if scenario.starts_a_level_behind {
             let lasts_us = scenario.gap_us * Micros::from(scenario.operations);
             let lasts_us = lasts_us / scenario.clients as Micros;
             let delay_us = self.operator.rng.random_range(0..lasts_us);
@@ -100,20 +93,18 @@ impl World {
         }
     }
 
-    /// Tries to raise the level by one release or several, until it is the newest.
+    /// Tries to raise the level, until it is the newest.
     pub(crate) fn raise_level(&mut self) {
-        let current = self.operator.view.feature_level();
-        if current == SUPPORTED || self.settling.over_ms.is_some() {
+        if self.operator.view.feature_level() == SUPPORTED || self.settling.over_ms.is_some() {
             return;
         }
         self.schedule(RAISE_EVERY_US, Event::RaiseLevel);
         if !self.quiet {
             self.coverage.hit("features", "level_rising");
         }
-        let level = self.operator.rng.random_range(current + 1..=SUPPORTED);
         if !self.scenario.decides_views {
             return self.change_view("level_raised", |view, _| {
-                view.tip.features.set_level(level);
+                view.tip.features.set_level(SUPPORTED);
                 true
             });
         }
@@ -125,7 +116,7 @@ impl World {
             part.is_some_and(|part| part.begun && !part.recovers && part.attempt.is_none());
         let mut reports = Reports::default();
         for member in &at.view.members {
-            reports.record(&at.view, member.id, level);
+            reports.record(&at.view, member.id, SUPPORTED);
         }
         if let Some(record) = reports.raise(&at.view, change)
             && is_idle

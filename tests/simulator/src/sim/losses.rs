@@ -9,7 +9,6 @@ use super::members::Command;
 use super::operator::Trouble;
 use super::server::{Server, State};
 use super::world::World;
-use annulet_protocol::features;
 use annulet_protocol::view::MemberState;
 use annulet_replica::metadata::resync;
 use annulet_replica::repair::marks::Loss;
@@ -53,9 +52,7 @@ impl World {
         let scenario = &self.scenario;
         let is_stable = !scenario.elastic && !risks.iter().any(|t| scenario.troubles.contains(t));
         let mut others = self.servers.iter().enumerate();
-        let lowest = self.servers.iter().map(|at| at.view.feature_level()).min();
         scenario.repair.is_some()
-            && lowest >= Some(features::PURGE)
             && is_stable
             && others.all(|(other, at)| other == server || !at.is_recovering())
     }
@@ -70,7 +67,7 @@ impl World {
         let is_tolerated = self.may_lose_a_disk() || self.operator.torn == Some(server);
         let is_tolerated = is_tolerated && !self.has_lost_a_disk() && !self.is_sole_replica(server);
         let at = &mut self.servers[server];
-        at.suspects = at.suspects.max(Loss::after(is_torn, true, &at.view));
+        at.suspects = at.suspects.max(Loss::after(is_torn, true));
         if !is_torn {
             return self.coverage.hit("recovery", "unclean_stop");
         }

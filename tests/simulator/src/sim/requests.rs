@@ -25,7 +25,7 @@ impl Scenario {
         }
     }
 
-    /// Without small turns, all requests form one flow, as on nodes before 0.6.0.
+    /// Without small turns, all requests form one flow.
     pub(super) fn enqueue(&self, queue: &mut FairQueue<Queued>, queued: Queued) {
         if !self.has_small_turns {
             return queue.push(Flow::Maintenance, Size::default(), queued);

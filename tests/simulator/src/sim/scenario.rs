@@ -38,8 +38,8 @@ pub(crate) struct Scenario {
     pub(crate) moves_buckets: bool,
     /// Whether they only move between three replicas and one.
     pub(crate) shrinks_buckets: bool,
-    /// How far below the newest feature level a run with anti-entropy starts.
-    pub(crate) levels_behind: u32,
+    /// Whether the run starts one feature level below the newest.
+    pub(crate) starts_a_level_behind: bool,
     /// A few keys make a range as deep as a large one is.
     pub(crate) has_deep_ranges: bool,
     /// Flows take turns of a few records, as on a contended node.
@@ -108,7 +108,7 @@ pub(crate) struct Scenario {
     pub(crate) past: Past,
     /// The fewest replicas of a bucket, whether or not disks are lost.
     pub(crate) replicas_min: u8,
-    /// `None`: no anti-entropy runs, and the cluster is at the base feature level.
+    /// `None`: no anti-entropy runs.
     pub(crate) repair: Option<Repair>,
 }
 

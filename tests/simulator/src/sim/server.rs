@@ -150,6 +150,11 @@ impl Server {
             Fault::None => {}
             #[cfg(feature = "faults")]
             Fault::Replica(fault) => replica.fault = Some(fault),
+            // Inheriting the marks waits for each prefix too, which would hide this fault.
+            #[cfg(feature = "faults")]
+            Fault::Copy(annulet_replica::rules::Fault::ListMajority) => {
+                replica.fault = Some(annulet_replica::rules::Fault::MarksNotInherited);
+            }
             #[cfg(feature = "faults")]
             Fault::Repair(super::RepairFault::EvictedLocally) => {
                 replica.fault = Some(annulet_replica::rules::Fault::LiveRecordRemoved);

@@ -614,15 +614,12 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
         buckets,
     };
     let mut view = plan.view().expect("a valid plan");
-    if scenario.repair.is_none() {
-        return view;
-    }
-    let level = features::SUPPORTED - scenario.levels_behind;
+    let level = features::SUPPORTED - u32::from(scenario.starts_a_level_behind);
     view.tip.features.set_level(level);
     if options.size_limits {
         super::size_limit::set_limits(&mut view);
     }
-    if options.regions && level >= features::REGIONS {
+    if options.regions {
         super::regions::set_homes(&mut view, rng);
     }
     annulet_ring::metadata::begin(view)

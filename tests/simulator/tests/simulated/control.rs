@@ -7,7 +7,7 @@ use annulet_simulator::control::{Costs, REPLICAS, Shape, anti_entropy, figures, 
 use annulet_simulator::pins::check_pin;
 use annulet_simulator::tier;
 
-const QUICK: u64 = 200;
+const SHORT: u64 = 200;
 const COSTS: Costs = Costs {
     apply_ms: 10,
     plan_ms: 10,
@@ -15,8 +15,8 @@ const COSTS: Costs = Costs {
 
 #[test]
 fn dead_nodes_are_removed_and_no_others() {
-    let seeds = tier::seeds(QUICK, 5_000);
-    let is_enough = seeds.end - seeds.start >= QUICK;
+    let seeds = tier::seeds(SHORT, 5_000);
+    let is_enough = seeds.end - seeds.start >= SHORT;
     let mut seen = Seen::new();
     for seed in seeds {
         let run = removal::run(seed, None);

@@ -6,15 +6,15 @@ use annulet_simulator::tier;
 /// The number of seeds with membership changes.
 const MEMBERS: u64 = 1_000;
 
-/// Seeds of the quick tier.
-const QUICK: u64 = 200;
+/// Seeds of the short tier.
+const SHORT: u64 = 200;
 /// Seeds with forced reconfigurations in the long tier.
 const RECOVERIES: u64 = 3_000;
 
 /// Runs the tier's seeds and asserts that every event counted by `happens` occurred.
 fn run(kind: Kind, long: u64, happens: fn(&Seen) -> Vec<usize>) {
-    let seeds = tier::seeds(QUICK, long);
-    let is_enough = seeds.end - seeds.start >= QUICK;
+    let seeds = tier::seeds(SHORT, long);
+    let is_enough = seeds.end - seeds.start >= SHORT;
     let mut all = Seen::default();
     for seed in seeds {
         let seen = World::new(seed, kind).run();

@@ -143,9 +143,7 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     until_balanced(&admin, 4).await;
     for (bucket, mode) in buckets.iter().zip(MODES) {
         let name = bucket.name();
-        cluster.run(&format!(
-            "bucket move {name} --replicas 2 --clients-upgraded --no-wait"
-        ));
+        cluster.run(&format!("bucket move {name} --replicas 2 --no-wait"));
         check(&cluster, &format!("moving-{mode}"), 5).await;
         until_within(MOVES, "the move", async || {
             let status = admin.bucket_move_status(name).await;

@@ -6,7 +6,6 @@ mod load;
 use annulet::admin::{BucketMoveSpec, BucketSpec, MovePhase};
 use annulet::{Client, ErrorKind, Level, Mode, WatchEvent};
 use annulet_history::Outcome;
-use annulet_protocol::features::BUCKET_MOVES;
 use annulet_tests::cluster::calls::{read_at, replicas, until, until_within, write_at};
 use annulet_tests::cluster::checks::Checks;
 use annulet_tests::cluster::{Cluster, Options, binary};
@@ -100,10 +99,6 @@ async fn start_with(options: Options) -> (Cluster, Client) {
     let mut profile = cluster.admin_profile();
     profile.region = Some(region).filter(|name| !name.is_empty());
     let admin = Client::connect(profile).await.unwrap();
-    until("the feature level has risen", async || {
-        admin.feature_status().await.level >= BUCKET_MOVES
-    })
-    .await;
     (cluster, admin)
 }
 
@@ -119,7 +114,7 @@ fn to(replicas: Option<u8>, regions: &[&str]) -> BucketMoveSpec {
     BucketMoveSpec {
         replicas,
         regions: regions.iter().map(|name| (*name).to_owned()).collect(),
-        clients_upgraded: true,
+        ..BucketMoveSpec::default()
     }
 }
 
@@ -175,32 +170,16 @@ async fn commands_plan_refuse_move_and_erase() {
     kept.write(&admin, "default").await;
     erased.write(&admin, "erased").await;
     for (args, advice) in [
-        ("move default --replicas 2", "--clients-upgraded"),
-        (
-            "move default --replicas 5 --clients-upgraded",
-            "the cluster has 3",
-        ),
-        ("move default --replicas 0 --clients-upgraded", "1 to 7"),
-        (
-            "move default --regions mars --clients-upgraded",
-            "no region `mars`",
-        ),
-        (
-            "move default --replicas 3 --clients-upgraded",
-            "already has",
-        ),
+        ("move default --replicas 5", "the cluster has 3"),
+        ("move default --replicas 0", "1 to 7"),
+        ("move default --regions mars", "no region `mars`"),
+        ("move default --replicas 3", "already has"),
         ("move default --cancel", "no move to cancel"),
         ("set default --replicas 2", "annulet bucket move"),
     ] {
         let (code, text) = run(&cluster, args);
         assert!(code != Some(0) && text.contains(advice), "{args}: {text}");
     }
-    let unconfirmed = BucketMoveSpec {
-        clients_upgraded: false,
-        ..to(Some(2), &[])
-    };
-    let refused = admin.move_bucket("default", &unconfirmed).await;
-    assert_eq!(refused.unwrap_err().kind(), ErrorKind::InvalidInput);
     assert_eq!(admin.newest_view().await.unwrap().bucket_move(), None);
 
     let (code, text) = run(

@@ -3,7 +3,7 @@
 use annulet::admin::BucketSpec;
 use annulet::{BucketChanges, BucketOptions, Client, Error, ErrorKind, Level, Mode, Outcome};
 use annulet::{Profile, Ttl};
-use annulet_protocol::features::{REGIONS, SUPPORTED};
+use annulet_protocol::features::SUPPORTED;
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -410,54 +410,24 @@ async fn node_reports_starting_while_it_waits_to_catch_up() {
     until("node 2 is up again", async || state().await == "up").await;
 }
 
-/// Rewrites the cluster file, and makes the nodes that start with it report the base level.
-pub(crate) fn write_file_at_base_level(cluster: &Cluster, epoch: u64, more: &str) {
-    cluster.write_cluster_file(epoch, more);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_reaches_the_level_whatever_the_cluster_file_says() {
+    let mut cluster = Cluster::prepared(Options::servers(3));
     let path = cluster.directory().join("cluster.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(path, format!("feature_level_max = 1\n{text}")).unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_grace_is_refused_until_the_last_node_supports_it() {
-    let mut cluster = Cluster::prepared(Options::servers(3));
     cluster.restart(0).await;
     cluster.restart(1).await;
     let admin = cluster.admin().await;
-    let minute = Duration::from_secs(60);
-    let check_held = async |cluster: &Cluster, level: Option<u32>| {
-        let options = lww();
-        let refused = admin.create_bucket_with_grace("new", &options, minute);
-        let refused = refused.await.unwrap_err();
-        assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
-        let named = |node| refused.message().contains(&cluster.address(node));
-        assert_eq!([0, 1, 2].map(named), [false, false, true], "{refused}");
-        let status = admin.feature_status().await;
-        let holdouts = Vec::from_iter(status.holdouts.into_iter().map(|h| (h.address, h.level)));
-        assert_eq!((status.level, status.target), (1, SUPPORTED));
-        assert_eq!(holdouts, [(cluster.address(2), level)]);
-    };
-    check_held(&cluster, None).await;
-    write_file_at_base_level(&cluster, 1, "");
-    cluster.restart(2).await;
-    check_held(&cluster, Some(1)).await;
     let short_lived = BucketOptions {
-        ttl: Some(minute),
+        ttl: Some(Duration::from_secs(60)),
         ..lww()
     };
-    let early = admin.create_bucket("early", &short_lived).await.unwrap();
-
-    assert!(cluster.stop(2));
-    cluster.write_cluster_file(1, "");
-    cluster.restart(2).await;
-    until("the level rises by itself", async || {
-        admin.feature_status().await.level == SUPPORTED
-    })
-    .await;
-    assert_eq!(admin.feature_status().await.holdouts, []);
-    let late = admin.create_bucket("late", &short_lived).await.unwrap();
-    let graces = [early, late].map(|bucket| admin.view().grace_ms(bucket.number));
-    assert_eq!(graces, [7 * 86_400_000, 3_600_000]);
+    let bucket = admin.create_bucket("new", &short_lived).await.unwrap();
+    assert_eq!(admin.view().grace_ms(bucket.number), 3_600_000);
+    let status = admin.feature_status().await;
+    assert_eq!((status.level, status.holdouts), (SUPPORTED, Vec::new()));
+    assert!(cluster.log(0).contains("`feature_level_max` cannot hold"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -483,18 +453,10 @@ async fn a_grace_is_accepted_by_a_cluster_that_just_started_and_survives_restart
     assert_eq!(cluster.client().await.view().grace_ms(1), 60_000);
 }
 
-/// Changes regions together with other settings, first with one that is refused.
-async fn check_change_is_whole(level: u32) {
-    let mut cluster = Cluster::prepared(Options::servers(1));
-    let path = cluster.directory().join("cluster.toml");
-    let text = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(path, format!("feature_level_max = {level}\n{text}")).unwrap();
-    cluster.restart(0).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_change_of_regions_and_other_settings_changes_nothing() {
+    let cluster = Cluster::start(1).await;
     let admin = cluster.admin().await;
-    until("the level is reached", async || {
-        admin.feature_status().await.level == level
-    })
-    .await;
     let before = admin.bucket_spec("strong").await.unwrap();
     let pin = BucketSpec {
         regions: vec!["current".into()],
@@ -526,14 +488,4 @@ async fn check_change_is_whole(level: u32) {
     assert_eq!(admin.bucket_spec("copy").await.unwrap(), after);
     admin.set_bucket_with("copy", &before).await.unwrap();
     assert_eq!(admin.bucket_spec("copy").await.unwrap().ttl, None);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_change_of_regions_and_other_settings_changes_nothing() {
-    check_change_is_whole(SUPPORTED).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refused_change_changes_nothing_below_the_level_of_the_single_command() {
-    check_change_is_whole(REGIONS).await;
 }

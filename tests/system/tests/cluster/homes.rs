@@ -2,7 +2,6 @@
 
 use annulet::admin::BucketSpec;
 use annulet::{Client, ConnectOptions, ErrorKind, Level, Mode, WatchEvent, WatchOptions};
-use annulet_protocol::features::REGIONS;
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::wire::{metric_of, repair_report};
 use annulet_tests::cluster::{Cluster, Options};
@@ -18,10 +17,6 @@ async fn start(regions: &[&str]) -> (Cluster, Client) {
     }
     let cluster = Cluster::start_with(options).await;
     let admin = client(&cluster, regions[0]).await;
-    until("the feature level has risen", async || {
-        admin.feature_status().await.level >= REGIONS
-    })
-    .await;
     (cluster, admin)
 }
 

@@ -1,6 +1,5 @@
 //! Basic guarantees on real nodes: acknowledged writes survive, and deadlines hold.
 
-use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
@@ -403,35 +402,6 @@ async fn unknown_buckets_and_impossible_levels_are_rejected() {
     client.close().await;
     let error = client.bucket("default").get("k").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Closed);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_follows_a_newer_cluster_file() {
-    let mut cluster = Cluster::prepared(annulet_tests::cluster::Options::servers(3));
-    write_file_at_base_level(&cluster, 1, "");
-    cluster.start_all().await;
-    let client = cluster.client().await;
-    let bucket = client.bucket("default");
-    bucket.put("k", "old").await.unwrap();
-    let fresh = client.bucket("fresh");
-    assert_eq!(
-        fresh.get("k").await.unwrap_err().kind(),
-        ErrorKind::InvalidInput
-    );
-    write_file_at_base_level(&cluster, 2, "[[bucket]]\nnumber = 9\nname = \"fresh\"\n");
-    // Restart one at a time. Meanwhile nodes of two epochs answer, and no quorum mixes them.
-    for node in 0..3 {
-        assert!(cluster.stop(node), "{}", cluster.log(node));
-        cluster.restart(node).await;
-    }
-    assert_eq!(bucket.get("k").await.unwrap().unwrap().value, "old");
-    bucket.put("k", "new").await.unwrap();
-    assert_eq!(client.view().epoch, 2);
-    until("the new bucket is found", async || {
-        fresh.put("k", "v").await.is_ok()
-    })
-    .await;
-    assert_eq!(bucket.get("k").await.unwrap().unwrap().value, "new");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

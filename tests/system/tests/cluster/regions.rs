@@ -5,7 +5,6 @@ use annulet::admin::BucketSpec;
 use annulet::{
     Bucket, Client, Config, ErrorKind, Level, Mode, Outcome, Profile, ReadOptions, WriteOptions,
 };
-use annulet_protocol::features::REGIONS;
 use annulet_tests::cluster::TIMEOUT;
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::regions::{NAMES, Outage, Regions, zone};
@@ -460,13 +459,7 @@ async fn long_tier_a_local_put_crosses_the_link_once() {
     let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
         return;
     };
-    let [(client, east), (_west, west)] = &clients(&regions).await;
-    until("nodes can forward", async || {
-        let client = client.clone();
-        let level = async move { client.feature_status().await.level };
-        regions.run(EAST, level).await >= REGIONS
-    })
-    .await;
+    let [(_east, east), (_west, west)] = &clients(&regions).await;
     let before = regions.bytes_sent(EAST);
     let value = "v".repeat(BYTES as usize);
     for number in 0..PUTS {

@@ -1,13 +1,11 @@
 //! Replica 1 has a value, replica 2 is recovering, and replica 3 is the variable.
 
 use super::*;
-use annulet_protocol::features;
 use annulet_protocol::message::Refusal;
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
 
 fn recovering(evicts: bool) -> Rig<ReadOperation> {
     let mut view = View::clone(&view(1));
-    view.tip.features.set_level(features::SIZE_LIMIT);
     let limit = SizeLimit::new(BYTES_MIN, evicts);
     view.tip.features.set_size_limit(BUCKET, Some(limit));
     let mut core = core_of(Arc::new(view));

@@ -18,7 +18,7 @@ use crate::rebalance::ownership::RangeOwnership;
 use crate::rules::{Mutation, ReadAnswers, Replica, RequestContext};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Change, Family};
-use crate::testing::{opened, opened_in, three_of_four, two_regions};
+use crate::testing::{inherited, opened, opened_in, three_of_four, two_regions};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::ids::{Incarnation, OpId};
@@ -39,6 +39,8 @@ struct Cluster {
     fingerprints: [Fingerprints; 4],
     /// They apply to pages and reports only.
     marks: [RangeMarks; 4],
+    /// The marks for all other requests.
+    inherited: RangeMarks,
     unready: Vec<OwnershipChange>,
 }
 
@@ -66,6 +68,7 @@ impl Cluster {
             servers: (1..=4).map(server).collect(),
             fingerprints: Default::default(),
             marks: Default::default(),
+            inherited: RangeMarks::default(),
             unready: Vec::new(),
         }
     }
@@ -73,6 +76,7 @@ impl Cluster {
     /// Starts moving the partition to the list `next`, in a new epoch.
     fn open(&mut self, next: &[u32]) {
         self.view = opened(&self.view, next);
+        self.inherited = inherited(&self.view);
     }
 
     fn context(&self) -> RequestContext<'_> {
@@ -87,7 +91,7 @@ impl Cluster {
             full_quotas: &[],
             view: &self.view,
             unready: &self.unready,
-            marks: RangeMarks::NONE,
+            marks: &self.inherited,
         }
     }
 
@@ -292,24 +296,29 @@ fn streaming_waits_for_a_majority_at_every_replication_factor() {
 }
 
 #[test]
-fn streaming_needs_a_majority_in_every_region() {
+fn streaming_needs_a_majority_in_every_region_unless_the_move_is_local() {
     let before = two_regions(vec![Bucket::new(LWW, "lww")]);
-    let view = opened_in("south", &before, &[3, 4, 6]);
-    for (own, reported, done) in [
-        (7, &[1, 2, 3, 4][..], false),
-        (7, &[1, 4, 5, 6], false),
-        (7, &[1, 2, 4, 5], true),
-        // A replica that stays also compares, even from the other region, and counts its own copy.
-        (1, &[4, 5, 6], false),
-        (1, &[2, 3, 4], false),
-        (1, &[2, 4, 6], true),
-        (4, &[1, 3, 5], true),
+    let local = opened_in("south", &before, &[3, 4, 6]);
+    let shrinking = opened_in("south", &before, &[3, 4]);
+    for (view, own, reported, done) in [
+        // A new replica also needs a majority of all replicas.
+        (&local, 7, &[1, 2, 3, 4][..], false),
+        (&local, 7, &[4, 5, 6], false),
+        (&local, 7, &[1, 4, 5, 6], true),
+        (&local, 7, &[1, 2, 4, 5], true),
+        // A replica that stays also compares, and counts its own copy.
+        (&local, 4, &[1, 2, 3], false),
+        (&local, 4, &[5], true),
+        (&shrinking, 1, &[4, 5, 6], false),
+        (&shrinking, 1, &[2, 3, 4], false),
+        (&shrinking, 1, &[2, 4, 6], true),
+        (&shrinking, 4, &[1, 3, 5], true),
     ] {
         let mut copier = Streamer {
             failures_max: 1,
             ..Streamer::default()
         };
-        copier.follow(&view, NodeId(own));
+        copier.follow(view, NodeId(own));
         for (job, progress) in &mut copier.jobs {
             if reported.contains(&job.source.0) {
                 progress.over = true;
@@ -317,11 +326,11 @@ fn streaming_needs_a_majority_in_every_region() {
                 progress.failures = 1;
             }
         }
-        let over = !copier.done(&view, RangeMarks::NONE, NodeId(own)).is_empty();
+        let over = !copier.done(view, RangeMarks::NONE, NodeId(own)).is_empty();
         assert_eq!(over, done, "{own} streamed from {reported:?}");
     }
     let mut copier = Streamer::default();
-    copier.follow(&view, NodeId(6));
+    copier.follow(&local, NodeId(6));
     assert!(copier.jobs.is_empty(), "the outgoing replica has jobs");
 }
 

@@ -13,7 +13,6 @@ use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::{Loss, Marks};
 use crate::repair::proof::{Closing, Report};
 use crate::rules::RequestContext;
-use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::repair::RangeId;
@@ -129,7 +128,7 @@ impl Policy<'_> {
         findings
             .delays
             .extend(of_time.map(|cause| PurgeDelay::new(range.bucket, cause, None)));
-        if let Some((Cause::FeatureLevel | Cause::Rebalancing, _)) = delay {
+        if let Some((Cause::Rebalancing, _)) = delay {
             return own;
         }
         findings.start_early |= is_open && delay.is_none() && of_time.is_none();
@@ -199,9 +198,6 @@ impl Policy<'_> {
         grace_ms: u64,
     ) -> Option<(Cause, Option<NodeId>)> {
         let view = local.context.view;
-        if view.feature_level() < features::PURGE {
-            return Some((Cause::FeatureLevel, None));
-        }
         if view.table.joint(compared.range.partition).is_some() {
             return Some((Cause::Rebalancing, None));
         }

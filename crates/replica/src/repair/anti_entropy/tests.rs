@@ -22,6 +22,7 @@ use crate::storage::memory::MemoryStore;
 use crate::testing::three_of_four;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Read, RefusalKind, Source, Write};
@@ -32,7 +33,6 @@ use annulet_protocol::repair::{Forwarding, RepairAnswer, RepairQuestion};
 use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::siblings::{self, Siblings};
 use annulet_protocol::view::View;
-use annulet_protocol::{codec, features};
 use bytes::Bytes;
 
 const LWW: u32 = 1;
@@ -133,7 +133,6 @@ impl Cluster {
             bucket(STRONG, Mode::Strong, Durability::Group),
             bucket(ASYNC, Mode::Lww, Durability::Async),
         ]);
-        view.tip.features.set_level(features::PURGE);
         for bucket in LWW..=ASYNC {
             view.tip.features.set_grace_ms(bucket, GRACE_MS);
         }

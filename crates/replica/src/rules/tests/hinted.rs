@@ -162,7 +162,7 @@ fn hint_is_stored_until_its_replica_acknowledges_it() {
     assert_eq!(sent.len(), 1);
     assert_eq!(
         (&sent[0].record, sent[0].source),
-        (&hint.record, Source::Repair)
+        (&hint.record, Source::Handoff)
     );
     assert_eq!(rig.kept(&key), None);
     assert_eq!(rig.tally(), Tally::default());
@@ -401,11 +401,7 @@ fn a_hint_that_is_too_old_for_its_holder_as_the_only_replica_is_quarantined() {
     let all = (KeyHash(0), KeyHash(u64::MAX));
     rig.marks.set(NARROW, all, marks, &mut Vec::new());
     let batch = Replayer::default().next_batch(&rig.store, &rig.view, NodeId(1), NodeId(2));
-    let mut own = batch.unwrap().own;
-    // The source at the feature level that closes ranges.
-    if let Mutation::Write(write) = &mut own[0] {
-        write.source = Source::Handoff;
-    }
+    let own = batch.unwrap().own;
     rig.mutate_all(EPOCH, &own);
     assert_eq!((rig.tally().quarantined, rig.tally().waiting.len()), (1, 0));
     assert!(rig.kept(&key).is_some());

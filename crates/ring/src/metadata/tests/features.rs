@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::metadata::features::Reports;
-use annulet_protocol::features::{BASE, PURGE, SIZE_LIMIT, SUPPORTED};
+use annulet_protocol::features::{BASE, MINIMUM, SUPPORTED};
 use annulet_protocol::limits::{GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
 use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::{BucketGrace, CreateWithGrace, SetWithGrace};
@@ -20,7 +20,7 @@ fn reports(view: &View, levels: &[(u64, u32)]) -> Reports {
 
 fn raised() -> View {
     let view = first(1);
-    let raise = reports(&view, &[(1, PURGE)]).raise(&view, CHANGE);
+    let raise = reports(&view, &[(1, MINIMUM)]).raise(&view, CHANGE);
     apply(&view, &raise.unwrap()).unwrap()
 }
 
@@ -49,39 +49,47 @@ fn set_grace(grace_ms: u64) -> BucketCommand {
 }
 
 #[test]
-fn the_level_rises_only_once_every_member_supports_it() {
+fn the_minimum_level_needs_a_majority_of_the_voters_and_no_older_member() {
     let view = first(3);
-    let check = |levels: &[(u64, u32)], holdouts: &[u64], level| {
+    let check = |levels: &[(u64, u32)], obstacle: Option<&str>| {
         let reports = reports(&view, levels);
-        let found: Vec<_> = reports.holdouts(&view, PURGE).map(|h| h.id.0).collect();
-        assert_eq!(found, holdouts, "{levels:?}");
+        let why = reports.obstacle(&view);
+        assert_eq!(why.is_some(), obstacle.is_some(), "{levels:?}");
+        assert!(why.unwrap_or_default().contains(obstacle.unwrap_or("")));
         let raise = reports.raise(&view, CHANGE);
         let after = raise.map(|raise| apply(&view, &raise).unwrap().feature_level());
-        assert_eq!(after, level, "{levels:?}");
+        assert_eq!(after, obstacle.is_none().then_some(MINIMUM), "{levels:?}");
     };
-    check(&[(1, PURGE), (2, BASE)], &[2, 3], None);
-    check(&[(1, PURGE), (2, PURGE), (7, PURGE)], &[3], None);
-    check(&[(1, PURGE), (2, 99), (3, PURGE)], &[], Some(PURGE));
-    check(&[(1, 99), (2, 99), (3, 99)], &[], Some(SUPPORTED));
+    check(&[(1, MINIMUM), (7, MINIMUM)], Some("start a majority"));
+    check(&[(1, MINIMUM), (2, BASE)], Some(": host-2:7400 (level 1)"));
+    check(&[(1, 99), (2, 99), (3, 4)], Some(": host-3:7400 (level 4)"));
+    check(&[(1, 99), (2, 99)], None);
+    check(&[(1, MINIMUM), (2, 99), (3, MINIMUM)], None);
 }
 
 #[test]
-fn a_node_of_level_2_holds_up_level_3() {
-    let view = first(2);
-    let mixed = reports(&view, &[(1, SIZE_LIMIT), (2, PURGE)]);
-    let view = apply(&view, &mixed.raise(&view, CHANGE).unwrap()).unwrap();
-    assert_eq!(mixed.raise(&view, CHANGE), None);
-    let why = mixed.rejection(&view, "it", SIZE_LIMIT).to_string();
-    assert!(why.ends_with(": host-2:7400 (level 2)"), "{why}");
-    let raise = reports(&view, &[(1, SIZE_LIMIT), (2, SIZE_LIMIT)]).raise(&view, CHANGE);
-    assert_eq!(raise.unwrap().feature_level, Some(SIZE_LIMIT));
+fn an_older_member_that_falls_silent_no_longer_holds_the_level() {
+    let view = first(3);
+    let mut reports = reports(&view, &[(1, MINIMUM), (2, MINIMUM), (3, BASE)]);
+    assert_eq!(reports.unconfirmed(&view, MINIMUM), [NodeId(3)]);
+    reports.forget(NodeId(3));
+    assert!(reports.raise(&view, CHANGE).is_some());
+}
+
+#[test]
+fn a_silent_member_holds_up_every_later_level() {
+    let view = first(3);
+    let reports = reports(&view, &[(1, 99), (2, 99)]);
+    let holdouts = reports.holdouts(&view, MINIMUM + 1);
+    let holdouts = Vec::from_iter(holdouts.map(|holdout| holdout.to_string()));
+    assert_eq!(holdouts, ["host-3:7400 (no answer)"]);
 }
 
 #[test]
 fn a_leaving_member_holds_the_level_up_and_a_lost_one_does_not() {
     let view = first(3);
     let third = LeaveMember { id: NodeId(3) };
-    let reports = reports(&view, &[(1, PURGE), (2, PURGE), (3, BASE)]);
+    let reports = reports(&view, &[(1, MINIMUM), (2, MINIMUM), (3, BASE)]);
     let rises_after = |command| {
         let record = propose_member(&view, CHANGE, &command, &[]).unwrap();
         let view = apply(&view, &record).unwrap();
@@ -92,13 +100,14 @@ fn a_leaving_member_holds_the_level_up_and_a_lost_one_does_not() {
 }
 
 #[test]
-fn a_node_that_joins_ahead_of_the_raise_holds_it_up() {
+fn an_older_node_that_joins_ahead_of_the_raise_holds_it_up() {
     let view = first(1);
-    let reports = reports(&view, &[(1, PURGE)]);
+    let mut reports = reports(&view, &[(1, MINIMUM)]);
     let raise = reports.raise(&view, CHANGE).unwrap();
     assert_eq!(join(&view).feature_level, None, "old nodes must read it");
     let joined = apply(&view, &join(&view)).unwrap();
     apply(&joined, &raise).unwrap_err();
+    reports.record(&joined, NodeId(9), BASE);
     assert_eq!(reports.raise(&joined, CHANGE), None);
 }
 
@@ -127,24 +136,12 @@ fn the_level_neither_falls_nor_exceeds_this_version() {
 }
 
 #[test]
-fn a_rejection_names_the_first_nodes_to_upgrade() {
+fn an_obstacle_names_the_first_nodes_to_upgrade() {
     let view = first(11);
-    let reports = reports(&view, &[(1, PURGE), (2, BASE)]);
-    let why = reports.rejection(&view, "it", PURGE).to_string();
-    let named = ": host-2:7400 (level 1), host-3:7400 (no answer), ";
+    let levels = Vec::from_iter((2..=11).map(|node| (node, BASE)));
+    let why = reports(&view, &levels).obstacle(&view).unwrap();
+    let named = ": host-2:7400 (level 1), host-3:7400 (level 1), ";
     assert!(why.contains(named) && why.ends_with("and 2 more"), "{why}");
-}
-
-#[test]
-fn no_grace_is_written_before_the_raise() {
-    let view = first(1);
-    for grace_ms in [GRACE_MS_MIN, GRACE_MS] {
-        let why = step(&view, &set_grace(grace_ms)).unwrap_err().to_string();
-        assert!(why.contains("requires feature level 2"), "{why}");
-    }
-    let create = BucketCommand::Create(with_ttl(Some(HOUR_MS)));
-    let record = propose(&view, CHANGE, &create).unwrap();
-    assert!(matches!(record.buckets[..], [BucketChange::Created(_)]));
 }
 
 #[test]

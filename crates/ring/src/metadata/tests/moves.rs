@@ -8,7 +8,6 @@ use crate::rebalance::reconcile::{self, Missing};
 use annulet_protocol::bucket_move::{BucketLayout, CancelMove, MoveBucket};
 use annulet_protocol::codec::{decode_view, encode};
 use annulet_protocol::erasure::Erased;
-use annulet_protocol::features::{BUCKET_MOVES, REGIONS};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::BucketGone;
@@ -40,7 +39,6 @@ fn cluster() -> View {
         buckets: vec![Bucket::new(1, "default"), Bucket::new(2, "other")],
     };
     let mut view = plan.view().unwrap();
-    view.tip.features.set_level(BUCKET_MOVES);
     view.tip.features.set_bucket_regions(1, vec!["eu".into()]);
     view
 }
@@ -51,7 +49,7 @@ fn to(replicas: Option<u8>, regions: &[&str]) -> BucketCommand {
         number: 1,
         replicas,
         regions: regions.iter().map(|name| (*name).to_owned()).collect(),
-        clients_upgraded: true,
+        ..MoveBucket::default()
     })
 }
 
@@ -196,10 +194,6 @@ fn move_that_cannot_work_is_refused_with_advice() {
     (view.buckets[0].read_level, view.buckets[0].write_level) = (level, level);
     assert!(refusal(&view, &to(Some(5), &[])).contains("would let reads miss writes"));
     assert!(refusal(&view, &to(Some(1), &[])).contains("cannot be met"));
-
-    let mut older = cluster();
-    older.tip.features.set_level(REGIONS);
-    assert!(refusal(&older, &to(Some(5), &[])).contains("feature level 5"));
 }
 
 #[test]

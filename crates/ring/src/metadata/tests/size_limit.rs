@@ -2,7 +2,6 @@
 
 use super::*;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::features::{PURGE, SIZE_LIMIT};
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::size_limit::{
     BYTES_MAX, BYTES_MIN, CreateWithLimit, EVICTING_GRACE_MS, SetWithLimit, SizeLimit,
@@ -12,21 +11,15 @@ const HOUR_MS: u64 = 3_600_000;
 /// The number of the bucket that the tests create.
 const NEW: u32 = 2;
 
-fn at_level(level: u32) -> View {
-    let mut view = first(1);
-    view.tip.features.set_level(level);
-    view
-}
-
 /// Creates a bucket with a quota of 4 KiB, unless `adjust` changes that.
-fn created(level: u32, adjust: impl FnOnce(&mut CreateWithLimit)) -> Result<View, Rejection> {
+fn created(adjust: impl FnOnce(&mut CreateWithLimit)) -> Result<View, Rejection> {
     let mut create = CreateWithLimit {
         bucket: Bucket::new(0, "new"),
         grace_ms: None,
         limit: SizeLimit::new(4096, false),
     };
     adjust(&mut create);
-    step(&at_level(level), &BucketCommand::CreateWithLimit(create))
+    step(&first(1), &BucketCommand::CreateWithLimit(create))
 }
 
 fn change(max_bytes: Option<u64>, evict: Option<bool>, grace_ms: Option<u64>) -> BucketCommand {
@@ -49,17 +42,6 @@ fn check_refused(result: Result<View, Rejection>, reason: &str) {
 }
 
 #[test]
-fn no_limit_is_written_below_level_3() {
-    check_refused(created(PURGE, |_| ()), "requires feature level 3");
-    let view = step(&at_level(PURGE), &create("new")).unwrap();
-    // An older node could not decode the removal of a limit either.
-    for max_bytes in [4096, 0] {
-        let command = change(Some(max_bytes), None, None);
-        check_refused(step(&view, &command), "requires feature level 3");
-    }
-}
-
-#[test]
 fn the_default_grace_is_short_only_with_eviction() {
     for (evict, ttl_ms, grace_ms, expected) in [
         (false, None, None, GRACE_MS),
@@ -67,7 +49,7 @@ fn the_default_grace_is_short_only_with_eviction() {
         (true, Some(1), None, EVICTING_GRACE_MS),
         (true, None, Some(GRACE_MS), GRACE_MS),
     ] {
-        let view = created(SIZE_LIMIT, |create| {
+        let view = created(|create| {
             create.limit.evict = evict;
             create.grace_ms = grace_ms;
             create.bucket.ttl_ms = ttl_ms;
@@ -78,7 +60,7 @@ fn the_default_grace_is_short_only_with_eviction() {
 
 #[test]
 fn update_keeps_omitted_settings_and_only_enabling_eviction_cuts_grace() {
-    let mut view = created(SIZE_LIMIT, |_| ()).unwrap();
+    let mut view = created(|_| ()).unwrap();
     let mut check = |command, limit: Option<(u64, bool)>, grace_ms| {
         view = step(&view, &command).unwrap();
         let found = view.size_limit(NEW).map(|l| (l.max_bytes, l.evict));
@@ -109,7 +91,7 @@ fn update_keeps_omitted_settings_and_only_enabling_eviction_cuts_grace() {
 
 #[test]
 fn a_limit_must_be_in_range() {
-    let with = |bytes| created(SIZE_LIMIT, |create| create.limit.max_bytes = bytes);
+    let with = |bytes| created(|create| create.limit.max_bytes = bytes);
     with(BYTES_MIN).unwrap();
     let view = with(BYTES_MAX).unwrap();
     check_refused(with(0), "out of range");
@@ -126,10 +108,10 @@ fn a_limit_must_be_in_range() {
 fn eviction_requires_a_limit_and_mode_lww() {
     let evict = |max_bytes| change(max_bytes, Some(true), None);
     for mode in [Mode::Siblings, Mode::Strong] {
-        let view = created(SIZE_LIMIT, |create| create.bucket.mode = mode).unwrap();
+        let view = created(|create| create.bucket.mode = mode).unwrap();
         check_refused(step(&view, &evict(None)), "requires mode lww");
     }
-    let view = step(&at_level(SIZE_LIMIT), &create("new")).unwrap();
+    let view = step(&first(1), &create("new")).unwrap();
     for max_bytes in [None, Some(0)] {
         check_refused(step(&view, &evict(max_bytes)), "without a size limit");
     }
@@ -137,11 +119,9 @@ fn eviction_requires_a_limit_and_mode_lww() {
 
 #[test]
 fn a_view_with_an_impossible_limit_does_not_decode() {
-    for (level, number) in [(PURGE, 1), (SIZE_LIMIT, NEW)] {
-        let mut view = at_level(level);
-        let limit = SizeLimit::new(4096, true);
-        view.tip.features.set_size_limit(number, Some(limit));
-        let why = codec::decode_view(&codec::encode(&view)).unwrap_err();
-        assert!(why.to_string().contains("size limit"), "{why}");
-    }
+    let mut view = first(1);
+    let limit = SizeLimit::new(4096, true);
+    view.tip.features.set_size_limit(NEW, Some(limit));
+    let why = codec::decode_view(&codec::encode(&view)).unwrap_err();
+    assert!(why.to_string().contains("size limit"), "{why}");
 }

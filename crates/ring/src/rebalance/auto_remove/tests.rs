@@ -3,7 +3,6 @@ use crate::cluster::Plan;
 use crate::metadata::{Rejection, apply, propose_member, propose_removals};
 use annulet_protocol::auto_remove::{SetAutoRemove, SetMaintenance};
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::features::{AUTO_REMOVE, BASE};
 use annulet_protocol::ids::{ChangeId, ClusterId};
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::metadata::{EpochRecord, MemberChange, MemberGone};
@@ -46,7 +45,6 @@ impl Cluster {
             remover: AutoRemover::default(),
             now_ms: 0,
         };
-        cluster.view.tip.features.set_level(AUTO_REMOVE);
         cluster.command(after(AFTER_MS)).unwrap();
         cluster.wait(&[]);
         cluster
@@ -133,18 +131,13 @@ fn a_dead_voter_is_decommissioned_and_replaced_and_the_view_records_it() {
 }
 
 #[test]
-fn it_is_off_by_default_and_needs_the_feature_level_and_a_valid_delay() {
+fn it_is_off_by_default_and_needs_a_valid_delay() {
     let mut cluster = Cluster::new(9, 3);
     cluster.command(after(0)).unwrap();
     assert_eq!(*cluster.view.auto_remove(), Default::default());
     check(&cluster.wait(&[1]), &[], &[]);
     let why = cluster.command(after(9_999)).unwrap_err().to_string();
     assert!(why.contains("10 seconds to 30 days"), "{why}");
-    cluster.view.tip.features.set_level(BASE);
-    for command in [after(AFTER_MS), maintenance(1, true)] {
-        let why = cluster.command(command).unwrap_err().to_string();
-        assert!(why.contains("requires feature level 2"), "{why}");
-    }
 }
 
 #[test]

@@ -338,7 +338,9 @@ fn down_nodes_are_retried_with_backoff_in_bounded_batches() {
     let view = Arc::new(first(200));
     let down: Vec<_> = (1..=100).map(NodeId).collect();
     let mut controller = Controller::default();
-    controller.record(&view, &down, &[], 0);
+    for _ in 0..MISSES_UNTIL_DOWN {
+        controller.record(&view, &down, &[], 0);
+    }
     assert_eq!(
         asked(&mut controller, &view, 1_000, 2_000),
         down[..RETRIED_MAX]

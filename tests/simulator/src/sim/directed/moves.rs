@@ -1,4 +1,4 @@
-//! Scripts in which replicas crash during a move or its drain.
+//! Scripts of moves and their drains.
 #![expect(clippy::missing_errors_doc, reason = "see `Step`")]
 
 use super::{Stage, Step};
@@ -44,6 +44,27 @@ pub fn streamed_replicas_restart(stage: &mut Stage) -> Step {
     stage.restart(c, false)?;
     stage.cut(&[a, spare], &[b, c]);
     stage.complete(Level::Quorum, super::PUT)?;
+    stage.world.change_view("closed", |view, _| {
+        view.table.settle(0, true, view.epoch);
+        true
+    });
+    stage.world.install_everywhere();
+    stage.cut(&[b, c], &[b, c]);
+    stage.complete(Level::Quorum, Action::Get)
+}
+
+/// After the streams, a value reaches a majority of the old replicas only, and is read.
+pub fn a_value_is_read_from_the_old_replicas(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    for at in &mut stage.world.servers {
+        at.replica.hint_bytes_max = 0;
+    }
+    stage.pause(&[a, b, c, stage.spare]);
+    stage.begin_move()?;
+    stage.cut(&[a], &[b, c]);
+    let value = stage.value();
+    stage.send(&[b, c], Source::FirstHand, &value);
+    stage.complete(Level::Quorum, Action::Get)?;
     stage.world.change_view("closed", |view, _| {
         view.table.settle(0, true, view.epoch);
         true

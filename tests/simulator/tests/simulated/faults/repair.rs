@@ -1,5 +1,6 @@
 //! Deliberate faults in anti-entropy, crash recovery and purging.
 
+use annulet_coordinator::client::Fault as Client;
 use annulet_replica::metadata::Fault as MetadataFault;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::detection::assert_detected_with_repair;
@@ -232,6 +233,16 @@ fn metadata_voter_that_recovers_from_too_few_peers_is_detected() {
 fn losing_the_epoch_fence_in_a_crash_is_detected() {
     let fault = Fault::Lists(ListsFault::FenceForgotten);
     assert_detected_in(moves::streamed_replicas_restart, fault, "lost");
+}
+
+#[test]
+fn joint_read_of_only_the_old_replicas_is_detected() {
+    let fault = Fault::Client(Client::CurrentListsRead);
+    assert_detected_in(
+        moves::a_value_is_read_from_the_old_replicas,
+        fault,
+        "monotonic",
+    );
 }
 
 #[test]

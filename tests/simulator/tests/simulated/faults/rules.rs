@@ -230,16 +230,6 @@ fn quorum_that_mixes_two_epochs_is_detected() {
 }
 
 #[test]
-fn joint_read_of_only_the_old_replicas_is_detected() {
-    let oracles = ["monotonic", "resurrected", "dropped"];
-    assert_detected(
-        31_000_000_009_708,
-        Fault::Client(Client::CurrentListsRead),
-        &oracles,
-    );
-}
-
-#[test]
 fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
     assert_detected(

@@ -3,7 +3,6 @@
 use crate::load::Load;
 use annulet::Client;
 use annulet::admin::{AutoRemoveChanges, NodeId, Problem};
-use annulet_protocol::features::AUTO_REMOVE;
 use annulet_ring::placement::planner::partitions_for;
 use annulet_tests::cluster::machine::resident_bytes;
 use annulet_tests::cluster::{Cluster, Options, Place};
@@ -165,10 +164,8 @@ impl Run {
 }
 
 async fn is_ready(client: &Client) -> bool {
-    let view = client.newest_view().await.unwrap();
-    view.feature_level() >= AUTO_REMOVE
-        && client.summary().await.is_ok_and(|summary| {
-            let mut problems = summary.problems.iter();
-            summary.unreachable.is_empty() && problems.all(|one| one.kind != Problem::NotReady)
-        })
+    client.summary().await.is_ok_and(|summary| {
+        let mut problems = summary.problems.iter();
+        summary.unreachable.is_empty() && problems.all(|one| one.kind != Problem::NotReady)
+    })
 }

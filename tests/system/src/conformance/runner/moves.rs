@@ -1,6 +1,6 @@
 //! The steps for bucket moves and erasures.
 
-use super::{Done, Runner, flag, text, wait};
+use super::{Done, Runner, text, wait};
 use crate::conformance::shown::Shown;
 use annulet::facade::BucketMoveOptions;
 use serde_json::Value;
@@ -19,7 +19,6 @@ impl Runner<'_> {
                 let options = BucketMoveOptions {
                     replicas: step["replicas"].as_i64(),
                     regions: serde_json::from_value(step["regions"].clone()).ok(),
-                    clients_upgraded: flag(step, "clients_upgraded"),
                 };
                 wait(client.move_bucket(name, options))?;
             }

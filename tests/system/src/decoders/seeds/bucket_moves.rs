@@ -6,7 +6,6 @@ use super::fixtures::{CLUSTER, epoch_record};
 use annulet_protocol::bucket_move::{BucketLayout, BucketMove, CancelMove, MoveBucket};
 use annulet_protocol::codec::encode;
 use annulet_protocol::erasure::{Cleanup, EraseDeleted, Erased, Erasure};
-use annulet_protocol::features::BUCKET_MOVES;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{MemberCommand, MemberRequest};
 use annulet_protocol::metadata::{
@@ -91,7 +90,7 @@ fn add_view(seeds: &mut Seeds) {
     erasure.regions = vec!["north".into()];
     erasure.unconfirmed.add(&view.members[1]);
     let features = &mut view.tip.features;
-    features.set_level(BUCKET_MOVES);
+    features.set_level(5);
     *features.bucket_move_mut() = Some(Box::new(moving));
     features.erasures_mut().push(erasure);
     seeds.add("view", "a_moving_bucket", encode(&view));

@@ -7,7 +7,6 @@ use super::messages::{changed, oversized, without_names};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 use annulet_protocol::codec::encode;
-use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
@@ -51,7 +50,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let grace_ms = 60_000;
     let raised = EpochRecord {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
-        feature_level: Some(PURGE),
+        feature_level: Some(2),
         revoke: Some(Box::new(revoke())),
         ..epoch_record()
     };
@@ -205,7 +204,7 @@ fn add_deltas(seeds: &mut Seeds, point: EpochId, record: Bytes) {
         first: 1,
         fork: false,
         records: vec![record],
-        feature_level: PURGE,
+        feature_level: 2,
     };
     seeds.add("deltas", "one", encode(&deltas));
     let none = Deltas {
@@ -281,7 +280,7 @@ fn add_regions(seeds: &mut Seeds) {
             number: 3,
             regions: regions(),
         })],
-        feature_level: Some(REGIONS),
+        feature_level: Some(4),
         allowed_regions: Some(Box::new(allowed.clone())),
         ..epoch_record()
     };
@@ -320,7 +319,7 @@ fn add_limits(seeds: &mut Seeds) {
     let change = |number, limit| BucketChange::Limit(BucketLimit { number, limit });
     let limited = EpochRecord {
         buckets: vec![change(3, Some(limit)), change(4, None)],
-        feature_level: Some(SIZE_LIMIT),
+        feature_level: Some(3),
         ..epoch_record()
     };
     seeds.add("epoch_record", "size_limits", encode(&limited));

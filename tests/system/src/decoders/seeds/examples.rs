@@ -3,7 +3,7 @@
 use super::fixtures::CLUSTER;
 pub(super) use super::fixtures::{BUCKET, KEY, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
-use annulet_protocol::features::{Features, SIZE_LIMIT};
+use annulet_protocol::features::Features;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{EpochHash, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
@@ -153,7 +153,7 @@ pub(super) fn heartbeat() -> Heartbeat {
             mark,
         }),
         peer_address: None,
-        feature_level: SIZE_LIMIT,
+        feature_level: 3,
         safe_ms: None,
         repair_lag: None,
         recovering: false,
@@ -218,7 +218,7 @@ pub(super) fn view() -> View {
 
 fn features() -> Features {
     let mut features = Features::default();
-    features.set_level(SIZE_LIMIT);
+    features.set_level(3);
     features.set_size_limit(4, Some(SizeLimit::new(1 << 30, false)));
     features.set_grace_ms(4, 60_000);
     features.revoke(&revoke());

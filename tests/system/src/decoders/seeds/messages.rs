@@ -235,10 +235,7 @@ fn add_views(seeds: &mut Seeds) {
     let mut homed = view();
     let number = homed.buckets[0].number;
     let south = vec!["south".to_owned()];
-    homed
-        .tip
-        .features
-        .set_level(annulet_protocol::features::REGIONS);
+    homed.tip.features.set_level(4);
     homed.tip.features.set_bucket_regions(number, south);
     seeds.add("view", "a_homed_bucket", encode(&homed));
     for (name, from, to) in [

@@ -151,10 +151,7 @@ async fn long_tier_move_waits_and_says_why_when_its_target_loses_nodes() {
     create_in_eu(&admin, "orders", Mode::Strong).await;
     put_all(&admin, "paid").await;
     cluster.kill(5);
-    succeed(
-        &cluster,
-        "bucket move orders --regions us --clients-upgraded --no-wait",
-    );
+    succeed(&cluster, "bucket move orders --regions us --no-wait");
     for node in [5, 4] {
         let text = succeed(&cluster, &format!("node leave {}", cluster.address(node)));
         assert!(

@@ -190,7 +190,7 @@ async fn long_tier_a_bucket_move_that_does_not_fit_on_one_disk_is_refused_or_wai
     };
     let junk = disks[2].leave_free(STOP_BYTES + 8 * MIB);
     let full = cluster.address(2);
-    let grow = "bucket move default --replicas 4 --clients-upgraded --no-wait";
+    let grow = "bucket move default --replicas 4 --no-wait";
     until("the bucket's size is known", async || {
         cluster
             .run(&format!("{grow} --dry-run"))

@@ -3,12 +3,10 @@
 use super::*;
 use crate::client::Home;
 use crate::testing::regional_view;
-use annulet_protocol::features::{REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::Incarnation;
 
-fn core_in(region: &str, feature_level: u32, homes: &[&str]) -> Core {
-    let mut view = regional_view(homes);
-    view.tip.features.set_level(feature_level);
+fn core_in(region: &str, homes: &[&str]) -> Core {
+    let view = regional_view(homes);
     let home = Home {
         region: region.into(),
         ..Home::default()
@@ -17,7 +15,7 @@ fn core_in(region: &str, feature_level: u32, homes: &[&str]) -> Core {
 }
 
 fn local_put(level: Level) -> Rig<WriteOperation> {
-    put_by(core_in("north", REGIONS, &[]), level)
+    put_by(core_in("north", &[]), level)
 }
 
 fn targets(rig: &Rig<WriteOperation>) -> Vec<u64> {
@@ -70,13 +68,8 @@ fn a_forwarder_is_not_replaced_because_all_replicas_are_busy() {
 }
 
 #[test]
-fn other_levels_and_older_clusters_are_written_directly() {
-    let older = put_by(core_in("north", SIZE_LIMIT, &[]), Level::LocalQuorum);
-    for rig in [
-        local_put(Level::Quorum),
-        local_put(Level::EachQuorum),
-        older,
-    ] {
+fn other_levels_are_written_directly() {
+    for rig in [local_put(Level::Quorum), local_put(Level::EachQuorum)] {
         assert_eq!((targets(&rig).len(), forwarders(&rig).len()), (6, 0));
     }
 }
@@ -111,17 +104,16 @@ fn the_client_sends_directly_if_no_local_replica_answers() {
 
 #[test]
 fn available_leaves_no_hints_for_far_replicas_that_answer_in_their_time() {
-    let mut rig = put_by(core_in("north", SIZE_LIMIT, &[]), Level::Available);
-    (1..=3).for_each(|node| rig.answer(node, WRITTEN));
+    let mut rig = put_by(core_in("north", &["south"]), Level::Available);
     rig.pass(300);
-    assert_eq!((rig.sent.len(), rig.core.counts.hints), (6, 0));
+    assert_eq!((rig.sent.len(), rig.core.counts.hints), (3, 0));
     assert!(!rig.core.peers.is_down(NodeId(4)));
 }
 
 #[test]
 fn a_client_elsewhere_keeps_values_and_hints_in_the_home_region() {
     for level in [Level::LocalQuorum, Level::Available] {
-        let mut rig = put_by(core_in("north", REGIONS, &["south"]), level);
+        let mut rig = put_by(core_in("north", &["south"]), level);
         rig.answer(4, WRITTEN);
         rig.answer(5, WRITTEN);
         assert!(matches!(rig.done, Some(Ok(_))));

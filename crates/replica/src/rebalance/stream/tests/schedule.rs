@@ -63,7 +63,8 @@ fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
         } else {
             copier.put_off(&near[0], NOW_MS)
         }
-        let after = next(&mut copier);
+        let mut after = next(&mut copier);
+        after.sort_by_key(|request| request.source != NodeId(4));
         let [other, far] = &after[..] else {
             panic!("{after:?}");
         };

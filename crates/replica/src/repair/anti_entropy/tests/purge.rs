@@ -100,16 +100,6 @@ fn nothing_is_closed_while_a_replica_is_down_or_right_after_it_returns() {
 }
 
 #[test]
-fn nothing_is_purged_at_the_first_feature_level() {
-    let mut cluster = Cluster::new();
-    cluster.view.tip.features.set_level(features::BASE);
-    cluster.put(&[1], KEY, None, None);
-    cluster.run_past_grace();
-    assert_eq!(cluster.stored(), [1; 3]);
-    assert_eq!(cluster.delays(1), [(PurgeDelayCause::FeatureLevel, None)]);
-}
-
-#[test]
 fn a_longer_grace_lowers_no_mark_and_a_shorter_one_applies_to_existing_tombstones() {
     let mut cluster = Cluster::new();
     cluster.put(&REPLICAS, KEY, None, None);

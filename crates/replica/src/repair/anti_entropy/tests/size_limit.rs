@@ -21,7 +21,6 @@ impl Cluster {
     fn limited(evict: bool) -> Self {
         let mut cluster = Self::new();
         let features = &mut cluster.view.tip.features;
-        features.set_level(features::SIZE_LIMIT);
         for bucket in [LWW, SIBLINGS, STRONG] {
             features.set_size_limit(
                 bucket,
@@ -233,7 +232,6 @@ fn an_oversized_value_that_is_counted_but_not_stored_yet_evicts_nothing() {
 fn a_recovering_replica_of_a_cache_serves_only_what_was_written_since_its_start() {
     let mut cluster = Cluster::new();
     let features = &mut cluster.view.tip.features;
-    features.set_level(features::SIZE_LIMIT);
     features.set_size_limit(ASYNC, Some(SizeLimit::new(MAX_BYTES, true)));
     cluster.put(&REPLICAS, (ASYNC, "before"), Some("v"), None);
     cluster.now_ms += 1;
