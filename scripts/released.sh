@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds releases once per machine, and prints the directory of each.
+# Builds a release once per machine, and prints its directory.
 #
-#   scripts/released.sh [VERSION]           that release, or all those in tests/compat/releases.txt
+#   scripts/released.sh [VERSION]           that release of tests/compat/releases.txt, or its last
 #   scripts/released.sh --source [VERSION]  only unpack the source, and print its directory
 #
 # The directory holds the CLI (annulet), the Python package (python/) and the source (source/).
@@ -23,7 +23,7 @@ unpack() { # destination
 
 build() {
     local output=$target/quick library=lib_annulet.so
-    # 0.1.0 has no `quick` profile. With today's, a release can reuse the checkout's libraries.
+    # With today's `quick` profile, a release can reuse the checkout's libraries.
     awk '/^\[/ { keep = /^\[profile\.quick[].]/ } keep' "$root/Cargo.toml" >"$work/profile.toml"
     echo "released.sh: building $version into $directory (about 5 minutes on two cores, once)" >&2
     # Releases share compiled third-party crates. Cargo cannot tell their own crates apart.
@@ -70,16 +70,13 @@ if [[ ${1:-} == --source ]]; then
     wanted=source suffix=/source
     shift
 fi
-releases=$(awk -v only="${1:-}" '/^[0-9]/ && (only == "" || only == $1) { print $1 ":" $2 }' \
-    "$root/tests/compat/releases.txt")
-if [[ -z $releases || $# -gt 1 ]]; then
+read -r version commit < <(awk -v only="${1:-}" '/^[0-9]/ && (only == "" || only == $1) {
+    found = $1 " " $2 } END { print found }' "$root/tests/compat/releases.txt")
+if [[ -z $version || $# -gt 1 ]]; then
     sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
     exit 2
 fi
 
-for release in $releases; do
-    version=${release%:*} commit=${release#*:}
-    directory=$cache/released-${commit:0:7}-$(uname -s)-$(uname -m)
-    [[ -e $directory/$wanted ]] || provide
-    echo "$directory$suffix"
-done
+directory=$cache/released-${commit:0:7}-$(uname -s)-$(uname -m)
+[[ -e $directory/$wanted ]] || provide
+echo "$directory$suffix"

@@ -23,8 +23,6 @@ from workload import value
 CLIENTS = 30
 # Shorter than the smallest clock error in the tests.
 TTL_S = 30
-# The time between two clients' writes of one key. Only released clients need one.
-GAP_S = float(os.environ.get("WRITE_GAP_S", "0"))
 
 
 def new_client(profile: Path, number: int) -> sync.Client:
@@ -44,7 +42,6 @@ def informed_client(profile: Path) -> sync.Client:
 
 def overwrite(client: sync.Client, witness: sync.Client, key: str) -> Iterator[str]:
     witness.bucket("lww").put(key, b"old")
-    time.sleep(GAP_S)
     client.bucket("lww").put(key, b"new")
     if value(witness.bucket("lww"), key) != b"new":
         yield "lost put"
@@ -52,7 +49,6 @@ def overwrite(client: sync.Client, witness: sync.Client, key: str) -> Iterator[s
 
 def delete(client: sync.Client, witness: sync.Client, key: str) -> Iterator[str]:
     witness.bucket("lww").put(key, b"old")
-    time.sleep(GAP_S)
     client.bucket("lww").delete(key)
     if witness.bucket("lww").exists(key):
         yield "lost delete"

@@ -186,8 +186,8 @@ def generate(cluster: Cluster) -> dict[str, Any]:
         client.delete_bucket("recreated")
         client.create_bucket("recreated", mode="lww")
         client.set_bucket("recreated", write_level="all")
-    level_3 = generate_level_3.generate(cluster) if cluster.build.is_at_least("0.3.0") else {}
-    level_2 = generate_level_2.generate(cluster) if cluster.build.is_at_least("0.2.0") else {}
+    level_3 = generate_level_3.generate(cluster)
+    level_2 = generate_level_2.generate(cluster)
     key, op_id, version = asyncio.run(interrupted_write(cluster.profile))
     expected = populate(cluster) | {"recreated": {"gone": []}}
     manifest = client_artifacts(cluster) | level_2 | level_3
@@ -214,15 +214,11 @@ def main(version: str, destination: str) -> None:
             manifest = generate(cluster)
         fixture.mkdir(parents=True)
         stored.pack(root, fixture)
-        if build.is_at_least("0.4.0"):
-            generate_level_4.generate(build, Path(temporary) / "regions", fixture / "regions")
-        if build.is_at_least("0.5.0"):
-            manifest |= generate_level_5.generate(build, Path(temporary) / "move", fixture / "move")
-        if build.is_at_least("0.6.0"):
-            backups = fixture.resolve() / "backups"
-            manifest |= generate_backups.generate(build, Path(temporary) / "backed-up", backups)
-        if build.is_at_least("0.7.0"):
-            generate_foundings.generate(build, Path(temporary), fixture)
+        generate_level_4.generate(build, Path(temporary) / "regions", fixture / "regions")
+        manifest |= generate_level_5.generate(build, Path(temporary) / "move", fixture / "move")
+        backups = fixture.resolve() / "backups"
+        manifest |= generate_backups.generate(build, Path(temporary) / "backed-up", backups)
+        generate_foundings.generate(build, Path(temporary), fixture)
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))
     (fixture / stored.MANIFEST).write_text(text + "\n")

@@ -55,7 +55,7 @@ def move_partly(client: sync.Client) -> dict[str, dict[str, bytes]]:
         moving.put(key, value)
     for key, value in cached.items():
         client.bucket("cache").put(key, value)
-    client.move_bucket("moving", regions=["us"], clients_upgraded=True)
+    client.move_bucket("moving", regions=["us"])
 
     def has_switched() -> bool:
         status = client.bucket_move_status("moving")

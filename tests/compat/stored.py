@@ -79,10 +79,9 @@ def one_node(build: Build, root: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-def write_samples(cluster: Cluster, create: bool = True) -> None:
+def write_samples(cluster: Cluster) -> None:
     for mode in MODES:
-        if create:
-            cluster.cli("bucket", "create", mode, "--mode", mode)
+        cluster.cli("bucket", "create", mode, "--mode", mode)
         level = [] if mode == "strong" else ["--level", "all"]
         for key, value in SAMPLES.items():
             cluster.cli("put", key, value, "--bucket", mode, *level)

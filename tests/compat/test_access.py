@@ -1,4 +1,4 @@
-"""Scoped certificates and revocation, with the release's nodes and clients."""
+"""Scoped certificates and revocation, with the release's clients."""
 
 from __future__ import annotations
 
@@ -15,24 +15,6 @@ def issue(current, cluster, name, *scope):
     seed = cluster.addresses[NODES[0]]
     current.run("cert", "client", name, "--dir", certs, "--seed", seed, *scope)
     return certs / f"{name}.toml"
-
-
-def test_old_nodes_refuse_a_scoped_certificate_and_hold_up_revocation(
-    current, first_release, tmp_path
-):
-    lay_out(first_release, tmp_path / "cluster", partitions=8)
-    with Cluster(first_release, tmp_path / "cluster") as cluster:
-        cluster.start(*NODES)
-        reader = issue(current, cluster, "reader", "--read", "default")
-        assert "scoped" in current.run("put", "k", "v", profile=reader, code=3).stderr
-        revoke = ["cert", "revoke", reader.with_suffix(".pem")]
-        for node in NODES:
-            refused = current.run(*revoke, profile=cluster.profile, code=2).stderr
-            assert "feature level 2" in refused, refused
-            cluster.stop(node)
-            cluster.start(node, build=current)
-        current.run("get", "k", profile=reader, code=1)
-        current.run(*revoke, profile=cluster.profile)
 
 
 def test_an_old_client_obeys_its_scope_and_works_after_a_revocation(current, released, tmp_path):

@@ -164,10 +164,8 @@ def test_new_clients_ignore_one_skewed_node(
 
 @pytest.mark.parametrize("offset_s", [-MINUTE, DAY], ids=["behind", "ahead"])
 def test_released_clients_lose_no_write_to_one_skewed_node(
-    cluster: ClockCluster, released: Build, offset_s: int, monkeypatch: pytest.MonkeyPatch
+    cluster: ClockCluster, released: Build, offset_s: int
 ) -> None:
-    # Even when all clocks are right, these clients misjudge the time by up to half a round trip.
-    monkeypatch.setenv("WRITE_GAP_S", "0.1")
     cluster.skew(3, offset_s)
     assert faults(released, "new-clients", cluster) == {}
 
@@ -296,39 +294,6 @@ def test_trusting_the_clocks_resumes_reclaiming(cluster: ClockCluster) -> None:
     cluster.cli("cluster", "trust-clocks", "--yes")
     wait_for("safe time to catch up", lambda: max(cluster.metrics(LAG)) < MINUTE)
     await_purge(cluster)
-
-
-def test_ranges_that_were_closed_in_the_future_are_writable_after_an_upgrade(
-    current: Build, tmp_path: Path, shim: Path
-) -> None:
-    released = Build.released("0.2.0")
-    with started(released, tmp_path / "cluster", shim) as cluster:
-        shorten_grace(cluster)
-        fill(cluster)
-        for mode in MODES:
-            cluster.cli("put", "permanent", "old", "--bucket", mode)
-        cluster.step_all(DAY)
-        await_purge(cluster)
-        cluster.step_all(0)
-        # Strong buckets stay writable in 0.2.0. The purge shows that their marks moved too.
-        for mode in ["lww", "siblings"]:
-            cluster.cli("put", KEYS[0], "refused", "--bucket", mode, code=3)
-
-        for node in NODES:
-            cluster.stop(node)
-            cluster.start(node, build=current)
-        cluster.await_agreement()
-        check_writable(cluster)
-        with connect(cluster.profile) as client:
-            for bucket in map(client.bucket, MODES):
-                assert value(bucket, "permanent") == b"old", bucket.name
-                bucket.delete("permanent")
-                assert not bucket.exists("permanent"), bucket.name
-
-        def status() -> str:
-            return current.run("cluster", "status", profile=cluster.profile).stdout
-
-        wait_for("the status to report it", lambda: "closed in the future" in status())
 
 
 def test_writes_of_two_clients_within_a_millisecond_keep_their_order(cluster):

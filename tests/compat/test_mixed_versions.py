@@ -187,7 +187,7 @@ def move_a_bucket(cluster, current, released, load):
     # The move cannot end while a member is down.
     last = max(cluster.addresses)
     cluster.stop(last)
-    move("--replicas=2", "--clients-upgraded", "--no-wait")
+    move("--replicas=2", "--no-wait")
     load.advance()
     assert old("get", "k").stdout == "before"
     old("put", "k", "during")

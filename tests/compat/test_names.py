@@ -1,11 +1,10 @@
-"""The lists in names/ match the product, and only grow."""
+"""The lists in names/ match the product, and lose no released name by accident."""
 
 from __future__ import annotations
 
 import pytest
 
 import names
-from harness import RELEASES, Build
 
 ADD = "PYTHONPATH=tests/support scripts/python.sh run python tests/compat/names.py"
 
@@ -15,15 +14,15 @@ def found(current, tmp_path_factory):
     return names.collect(current, tmp_path_factory.mktemp("names"))
 
 
-@pytest.fixture(scope="module", params=list(RELEASES))
-def found_in_release(request, tmp_path_factory):
-    return names.collect(Build.released(request.param), tmp_path_factory.mktemp("released-names"))
+@pytest.fixture(scope="module")
+def found_in_release(released, tmp_path_factory):
+    return names.collect(released, tmp_path_factory.mktemp("released-names"))
 
 
 @pytest.mark.parametrize("kind", names.KINDS)
 def test_no_listed_name_is_gone(found, kind):
     gone = sorted(names.listed(kind) - found[kind])
-    assert not gone, f"programs may depend on these names, so restore them: {gone}"
+    assert not gone, f"restore these names, or move them to names/removed.txt: {gone}"
 
 
 @pytest.mark.parametrize("kind", names.KINDS)
@@ -55,7 +54,7 @@ def test_the_loaded_node_package_has_the_listed_classes_and_functions(current):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", names.KINDS)
-def test_no_released_name_was_deleted_from_the_list(found_in_release, kind):
+def test_every_name_of_the_previous_release_is_kept_or_listed_as_removed(found_in_release, kind):
     assert found_in_release[kind]
-    deleted = sorted(found_in_release[kind] - names.listed(kind))
-    assert not deleted, f"restore these lines in names/{kind}.txt: {deleted}"
+    deleted = sorted(found_in_release[kind] - names.listed(kind) - names.listed("removed"))
+    assert not deleted, f"add these lines to names/{kind}.txt or names/removed.txt: {deleted}"

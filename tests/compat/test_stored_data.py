@@ -11,26 +11,23 @@ import pytest
 from annulet import sync
 
 import stored
-from harness import NODES, PATIENCE, RELEASES, Build, Cluster, wait_for
+from harness import NODES, RELEASES, Cluster, substitute, wait_for
+
+MINIMUM_LEVEL = 5
+# The header of a record of 100 bytes, and a body that was never written.
+TORN_RECORD = b"\xde\xad\xbe\xef\x64\x00\x01" + bytes(100)
+GET_AT_ONE = ["get", "k", "--level", "one", "--timeout", "2s"]
 
 
-def fixtures(versions):
-    """For each release, its checked-in fixture and one that it writes now."""
-    return [
-        *(pytest.param((v, False), id=v) for v in versions),
-        *(pytest.param((v, True), id=f"{v}-fresh", marks=pytest.mark.long) for v in versions),
-    ]
+def since(version):
+    """Limits tests to the fixtures of this release and of later ones."""
+    versions = list(RELEASES)
+    return pytest.mark.parametrize("fixture", versions[versions.index(version) :], indirect=True)
 
 
-@pytest.fixture(scope="module", params=fixtures(RELEASES))
-def fixture(request, tmp_path_factory):
-    version, is_fresh = request.param
-    if not is_fresh:
-        return stored.checked_in(version)
-    destination = tmp_path_factory.getbasetemp() / f"fresh-{version}"
-    if not destination.exists():
-        Build.released(version).script("generate.py", version, destination, timeout=10 * PATIENCE)
-    return destination
+@pytest.fixture(scope="module", params=RELEASES)
+def fixture(request):
+    return stored.checked_in(request.param)
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +70,7 @@ def scanned(bucket):
 
 
 def await_recovery(cluster):
-    """From feature level 2, crashed nodes need all their peers before they serve async buckets."""
+    """Crashed nodes need all their peers before they serve async buckets."""
     wait_for(
         "crash recovery",
         lambda: all(cluster.request(n, "GET", "/readyz")[2].strip() == b"ready" for n in NODES),
@@ -89,22 +86,50 @@ def test_every_node_has_sst_blob_and_wal_data_and_no_keys(fixture):
     assert not [name for name in files if name.endswith((".key", ".pem"))]
 
 
-def test_buckets_and_records_read_back_whole(private, manifest):
-    def check(names):
-        with stored.connect(private.profile) as client:
-            assert stored.policies(client) == manifest["policies"]
-            for name in names:
-                records = manifest["records"][name]
-                assert scanned(client.bucket(name)) == live(records), name
-                assert stored.read(client.bucket(name), records) == records, name
+def check_records(cluster, manifest, names):
+    with stored.connect(cluster.profile) as client:
+        assert stored.policies(client) == manifest["policies"]
+        for name in names:
+            records = manifest["records"][name]
+            assert scanned(client.bucket(name)) == live(records), name
+            assert stored.read(client.bucket(name), records) == records, name
 
-    recovering = {"async"} if "settings" in manifest else set()
+
+@pytest.mark.parametrize("setting", ["", "feature_level_max = 1\n"], ids=["default", "held"])
+def test_buckets_and_records_read_back_whole(private, manifest, setting):
+    substitute(private.root / "cluster.toml", r"\A", setting)
     private.start(1, 2)
-    check(manifest["records"].keys() - recovering)
-    if recovering:
-        private.start(3)
-        await_recovery(private)
-        check(recovering)
+    assert private.cli("cluster", "status", code=None)["features"]["level"] >= MINIMUM_LEVEL
+    check_records(private, manifest, manifest["records"].keys() - {"async"})
+    private.start(3)
+    await_recovery(private)
+    check_records(private, manifest, ["async"])
+
+
+def test_a_node_with_a_torn_log_recovers_all_data(private, manifest):
+    with max(private.root.glob("node-3/data/store/*.log")).open("ab") as log:
+        log.write(TORN_RECORD)
+    private.start(*NODES)
+    assert "recovered the metadata log" in private.config(3).with_suffix(".err").read_text()
+    await_recovery(private)
+    private.kill(1)
+    check_records(private, manifest, manifest["records"])
+
+
+@pytest.mark.parametrize("fixture", ["0.1.0"], indirect=True)
+def test_a_cluster_below_the_minimum_level_is_recovered_without_a_majority(private, manifest):
+    private.launch(1, private.build)
+    log = private.config(1).with_suffix(".err")
+    wait_for("the advice", lambda: "annulet cluster recover" in log.read_text())
+    assert private.request(1, "GET", "/readyz")[0] == 503
+    assert (
+        "feature level 1" in private.build.run(*GET_AT_ONE, profile=private.profile, code=3).stderr
+    )
+    private.cli("cluster", "recover", "--yes")
+    private.await_ready(1)
+    with stored.connect(private.profile) as client:
+        records = manifest["records"]["lww"]
+        assert stored.read(client.bucket("lww"), records, "one") == records
 
 
 def test_hints_reach_their_replica(private, manifest):
@@ -124,7 +149,10 @@ def test_hints_reach_their_replica(private, manifest):
 
 def test_sessions_refuse_a_stale_replica(private, manifest):
     in_session = ["--bucket", "session", "--session", private.root / "client/session"]
-    private.start(3)
+    # Node 3 needs a majority once, for the feature level. Its full disk keeps the new values out.
+    substitute(private.config(3), r"disk_reserve_bytes = \d+", f"disk_reserve_bytes = {1 << 60}")
+    private.start(1, 3)
+    private.kill(1)
     with stored.connect(private.profile) as client:
         assert client.bucket("session").get("token", level="one").value == b"old"
         bucket = client.session_from(bytes.fromhex(manifest["session"])).bucket("session")
@@ -192,7 +220,7 @@ def test_exports_import_whole(cluster, client, manifest, mode, suffix):
     assert content(scanned(client.bucket(name))) == content(manifest["records"][mode])
 
 
-@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[1:]), indirect=True)
+@since("0.2.0")
 class TestFeatureLevel2:
     def test_settings_are_kept(self, private, manifest):
         private.start(1, 2)
@@ -226,7 +254,7 @@ class TestFeatureLevel2:
             assert lock.token > manifest["fencing_token"]
 
 
-@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[2:]), indirect=True)
+@since("0.3.0")
 class TestFeatureLevel3:
     def test_size_limits_are_kept_and_enforced(self, cluster, client, manifest):
         assert stored.size_limits(cluster) == manifest["size_limits"]
@@ -252,7 +280,7 @@ class TestFeatureLevel3:
             assert call("INCR count") == 42
 
 
-@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[3:]), indirect=True)
+@since("0.4.0")
 def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
     stored.unpack(fixture / "regions", tmp_path)
     with Cluster(current, tmp_path) as cluster:
@@ -273,7 +301,7 @@ def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[4:]), indirect=True)
+@since("0.5.0")
 def test_an_interrupted_bucket_move_finishes_with_all_data(current, fixture, manifest, tmp_path):
     def check(client, name):
         records = manifest[f"move_{name}"]
@@ -299,7 +327,7 @@ def test_an_interrupted_bucket_move_finishes_with_all_data(current, fixture, man
 
 
 @pytest.mark.parametrize("kind", ["sharded", "differential", "encrypted"])
-@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[5:]), indirect=True)
+@since("0.6.0")
 def test_backups_restore_whole(current, fixture, manifest, tmp_path, kind):
     backup = [fixture / "backups" / kind]
     backup += ["--identity", stored.IDENTITY] if kind == "encrypted" else []

@@ -51,9 +51,6 @@ class Tour:
         self.profile: Path | None = None
         self.names: dict[str, set[str]] = {"json": set(), "metrics": set(), "routes": set()}
 
-    def are_at_least(self, version: str) -> bool:
-        return self.client.is_at_least(version) and self.server.is_at_least(version)
-
     def record(self, command: str, printed: Any) -> None:
         for path in (path for line in printed for path in fields(line)):
             # Other commands embed a plan, in which some arrays are empty by chance.
@@ -83,23 +80,19 @@ class Tour:
             self.names["statistics"] = set(counters.split())
             self.buckets()
             self.keys()
-            if self.client.is_at_least("0.2.0"):
-                self.counters()
-                self.gateway()
-                self.ui()
-                self.backups()
-            if self.are_at_least("0.2.0"):
-                self.setup(root / "certs")
+            self.counters()
+            self.gateway()
+            self.ui()
+            self.backups()
+            self.setup(root / "certs")
             self.transfers()
             self.loads()
             self.outage(cluster)
         self.membership()
-        if self.are_at_least("0.2.0"):
-            self.repair()
-            self.quarantine()
-            self.auto_remove()
-        if self.are_at_least("0.5.0"):
-            self.moving_bucket()
+        self.repair()
+        self.quarantine()
+        self.auto_remove()
+        self.moving_bucket()
         return self.names
 
     def certificates(self) -> None:
@@ -107,7 +100,7 @@ class Tour:
             self.cli(f"cert {line} --dir", self.work / "certs")
 
     def stored_cluster(self, routes: set[str]) -> None:
-        """Its hints are so old that 0.1.0 quarantines them, and its feature level is 1."""
+        """Nodes 1 and 2 have hints for node 3, which stays down."""
         stored.unpack(stored.checked_in("0.1.0"), self.work / "stored")
         with Cluster(self.server, self.work / "stored") as cluster:
             self.profile = cluster.profile
@@ -120,10 +113,6 @@ class Tour:
                 idle.connect()
                 for path in routes:
                     self.names["routes"] |= set(probe(cluster, path))
-                if not self.server.is_at_least("0.2.0"):
-                    wait_for("quarantine", lambda: self.hints("aside_listed"))
-                elif self.client.is_at_least("0.2.0"):
-                    assert self.cli("cluster status")["features"]["holdouts"]
                 wait_for("metrics with labels", lambda: self.scrape(cluster))
 
     def hints(self, field: str) -> bool:
@@ -139,15 +128,13 @@ class Tour:
         self.cli("bucket create brief --mode lww")
         self.cli("bucket set brief --read one")
         assert self.cli("bucket show brief")["read_level"] == "one"
-        if self.are_at_least("0.3.0"):
-            self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
-            assert self.cli("bucket show default")["evict"]
+        self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
+        assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
-        if self.are_at_least("0.5.0"):
-            move = "bucket move siblings --clients-upgraded --replicas"
-            assert self.cli(f"{move} 2")["status"]["phase"] == "done"
-            assert self.cli(f"{move} 3")["plan"]["regions"]
-            assert self.cli("bucket erase")["status"]["phase"] == "done"
+        move = "bucket move siblings --clients-upgraded --replicas"
+        assert self.cli(f"{move} 2")["status"]["phase"] == "done"
+        assert self.cli(f"{move} 3")["plan"]["regions"]
+        assert self.cli("bucket erase")["status"]["phase"] == "done"
         self.cli("bucket show brief", code=1)
         listed = {bucket["name"] for bucket in self.cli("bucket list")["buckets"]}
         assert listed == {"default", "strong", "siblings", "single"}
@@ -155,8 +142,7 @@ class Tour:
     def keys(self) -> None:
         version = self.cli("put a 1")["version"]
         assert self.cli("get a")["version"] == version
-        if self.client.is_at_least("0.3.0"):
-            assert self.cli("watch a --count 1")["version"] == version
+        assert self.cli("watch a --count 1")["version"] == version
         assert self.cli("touch a --ttl 1h")["found"]
         self.cli("mput b=2 c=3")
         self.cli("mget b missing", code=1)
@@ -178,8 +164,7 @@ class Tour:
     def gateway(self) -> None:
         """Records the JSON fields of its responses too, as those of `(response)`."""
         command = self.client.command("--json", "gateway", "--listen", "127.0.0.1:0")
-        if self.client.is_at_least("0.3.0"):
-            command += ["--redis", "127.0.0.1:0", "--db", "0=strong"]
+        command += ["--redis", "127.0.0.1:0", "--db", "0=strong"]
         log = self.work / "gateway"
         with running(command, log, self.client.env(self.profile)) as process:
             printed = await_output(process, log, '"url"')
@@ -187,10 +172,9 @@ class Tour:
                 for path in ["/healthz", "/v1/kv/default", "/v1/kv/default/missing"]:
                     caller.request("GET", path)
                     printed.append({"(response)": json.load(caller.getresponse())})
-                if self.client.is_at_least("0.3.0"):
-                    send_refused_command(printed[0]["redis_url"])
-                    caller.request("GET", "/metrics")
-                    self.record_metrics(caller.getresponse().read().decode())
+                send_refused_command(printed[0]["redis_url"])
+                caller.request("GET", "/metrics")
+                self.record_metrics(caller.getresponse().read().decode())
             self.record("gateway", printed)
 
     def ui(self) -> None:
@@ -206,13 +190,12 @@ class Tour:
         verified = self.client.run("--json", "backup", "verify", backup)
         self.record("backup verify", [json.loads(verified.stdout)])
         assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
-        if self.client.is_at_least("0.6.0"):
-            root = self.work / "backups"
-            self.cli("backup --shard 0/1", root / "full")
-            self.cli("backup --full-every 1d", root / "differential")
-            for command, flags in [("list", []), ("prune", ["--keep", "1d"])]:
-                done = self.client.run("--json", "backup", command, root, *flags)
-                self.record(f"backup {command}", [json.loads(done.stdout)])
+        root = self.work / "backups"
+        self.cli("backup --shard 0/1", root / "full")
+        self.cli("backup --full-every 1d", root / "differential")
+        for command, flags in [("list", []), ("prune", ["--keep", "1d"])]:
+            done = self.client.run("--json", "backup", command, root, *flags)
+            self.record(f"backup {command}", [json.loads(done.stdout)])
 
     def setup(self, certs: Path) -> None:
         """Commands that prepare files, and revocation."""
@@ -246,8 +229,7 @@ class Tour:
             cluster.start(*NODES, 4)
             first, second, third, fourth = cluster.addresses.values()
             self.cli("node join", fourth)
-            if self.are_at_least("0.4.0"):
-                assert self.cli("cluster set --regions default,eu")["allowed_regions"]
+            assert self.cli("cluster set --regions default,eu")["allowed_regions"]
             plan = self.cli("cluster plan --join zone:100 --leave", first)
             assert plan["transfers"]
             assert plan["unused"]
@@ -294,8 +276,7 @@ class Tour:
             cluster.stop(3)
             self.cli("delete delayed")
             wait_for("a purge delay", lambda: self.cli("cluster status")["purge_delays"])
-            if self.are_at_least("0.6.0"):
-                wait_for("a worker's error", self.has_worker_error)
+            wait_for("a worker's error", self.has_worker_error)
 
     def quarantine(self) -> None:
         """The fixture has quarantined hints in bucket `late`, on nodes 1 and 2."""
@@ -304,10 +285,9 @@ class Tour:
             self.profile = cluster.profile
             cluster.start(*NODES)
             wait_for("quarantine", lambda: self.hints("aside_listed"))
-            if self.are_at_least("0.3.0"):
-                self.cli("cluster hints --apply")
-                self.cli("cluster trust-clocks --yes")
-                self.cli("top --duration 1ms")
+            self.cli("cluster hints --apply")
+            self.cli("cluster trust-clocks --yes")
+            self.cli("top --duration 1ms")
 
     def moving_bucket(self) -> None:
         """The fixture has two regions and a cache. Its move waits, because node 4 stays down."""
@@ -329,9 +309,8 @@ class Tour:
         self.cli("mput", *(f"hinted-{n}=1" for n in range(64)))
         wait_for("pending hints", lambda: self.hints("waiting"))
         assert self.cli("node safe-to-stop", cluster.addresses[1], code=1)["reasons"]
-        if self.are_at_least("0.5.0"):
-            assert self.cli("health", cluster.addresses[1])["ready"]
-            assert self.cli("node prepare-stop --max-wait 1s", cluster.addresses[1], code=1)
+        assert self.cli("health", cluster.addresses[1])["ready"]
+        assert self.cli("node prepare-stop --max-wait 1s", cluster.addresses[1], code=1)
         self.cli("node leave", cluster.addresses[4])
 
         def blocked() -> bool:

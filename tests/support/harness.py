@@ -137,14 +137,6 @@ class Build:
         directory = Path(found.strip()).resolve()
         return Build(directory / "annulet", directory / "source", directory / "python", version)
 
-    @property
-    def is_current(self) -> bool:
-        return self.version is None
-
-    def is_at_least(self, version: str) -> bool:
-        order = [*RELEASES, None]
-        return order.index(self.version) >= order.index(version)
-
     def command(self, *args: object) -> list[str]:
         return [str(self.binary), *map(str, args)]
 
