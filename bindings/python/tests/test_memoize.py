@@ -87,6 +87,10 @@ def counting(key: str) -> Callable[..., int]:
         ("{user!s}", SecretStr("a")),
         ("{user}", Tenant(api_key=SecretStr("a"))),
         ("{user.id}", None),
+        ("{user}", Named()),
+        ("{user}", Box(1)),
+        ("{user}", type("Text", (str,), {})("a")),
+        ("{user:d}", date(2027, 1, 2)),
     ],
 )
 def test_an_argument_without_an_identity_is_not_cached(
@@ -94,12 +98,11 @@ def test_an_argument_without_an_identity_is_not_cached(
 ) -> None:
     function = counting(key)
     assert [function(user), function(user)] == [0, 1]
-    invalidate(function, user)
     assert caplog.text.count("{user.id}") == 1
 
 
 @pytest.mark.parametrize(
-    "user", [Named(), "<a at 0x12> ***", ["<a at 0x12>"], Box("***..."), "é" * 900, [7] * 2000]
+    "user", [None, "<a at 0x12> ***", ["<a at 0x12>"], {"a": {1}}, "é" * 900, [7] * 2000]
 )
 def test_other_arguments_are_cached_and_invalidated(user: Any) -> None:
     function = counting("{user}")
@@ -109,16 +112,25 @@ def test_other_arguments_are_cached_and_invalidated(user: Any) -> None:
 
 
 def test_keys_stay_and_invalidation_needs_only_their_arguments(pages: annulet.sync.Bucket) -> None:
-    @memoize(URL, "u:{ids}")
-    def load(ids: list[int], db: object) -> int:
+    @memoize(URL, "u:{number}")
+    def load(number: int, db: object) -> int:
         return 1
 
-    load([1, 2], Row())
-    assert pages.exists("u:%5B1%2C%202%5D")
-    invalidate(load, [1, 2])
-    assert not pages.exists("u:%5B1%2C%202%5D")
-    with pytest.raises(TypeError, match="ids"):
+    load(7, Row())
+    assert pages.exists("u:7")
+    invalidate(load, "7")
+    assert not pages.exists("u:7")
+    with pytest.raises(TypeError, match="number"):
         invalidate(load, db=None)
+
+
+def test_invalidate_takes_any_type_and_raises_if_it_cannot_make_the_key() -> None:
+    function = counting("{user.id}")
+    assert function(SimpleNamespace(id="named")) == 0
+    invalidate(function, SimpleNamespace(id=Named()))
+    assert function(SimpleNamespace(id="named")) == 1
+    with pytest.raises(AttributeError):
+        invalidate(function, Row())
 
 
 class Guest(BaseModel):

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import re
-from collections import deque
-from collections.abc import Iterable, Mapping, Sized
-from dataclasses import fields, is_dataclass
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import MAX_PREC, Context, Decimal
+from enum import Enum
 from inspect import Signature
 from string import Formatter
 from typing import Any
 from urllib.parse import quote
+from uuid import UUID
 
-from ._aliases import pydantic_fields
 from ._store import stored_key
 
-# A memory address, which Python reuses, or a masked secret.
-_OPAQUE = re.compile(r" at 0x[0-9a-fA-F]+|\*{3}")
+# Values of these types share a key with their own text, so that a key can be written by hand.
+_PLAIN = (str, bytes, int, float, bool, type(None), UUID, date, datetime)
+_COLLECTIONS = (list, tuple, set, frozenset)
+# Precedes the text of any other value. UTF-8 has no such byte, so no string encodes to it.
+_MARKER = "%FF"
+# The formats that keep integers apart.
+_INTEGER_FORMAT = re.compile(r"(\d*[bdoxX])?")
+# The texts that cannot separate two fields, because escaping a value could produce them.
+_NO_SEPARATOR = re.compile(r"(%[\w.~%-]*)?", re.ASCII)
 
 
 class NoKey(Exception):
@@ -26,85 +33,124 @@ class KeyTemplate:
     """A format string over the parameters of a function."""
 
     def __init__(self, template: str, signature: Signature) -> None:
-        self._template = template
         self._signature = signature
-        named = [field for _, field, _, _ in Formatter().parse(template) if field is not None]
-        self._names = {field: re.split(r"[.\[]", field)[0] for field in named}
-        for field, name in self._names.items():
-            if name not in signature.parameters:
+        # The text before, between and after the fields.
+        self._texts = [""]
+        self._fields: list[tuple[str, str, str | None]] = []
+        for text, field, spec, conversion in Formatter().parse(template):
+            self._texts[-1] += text
+            if field is None:
+                continue
+            if _parameter(field) not in signature.parameters:
                 raise ValueError(f"the key names {{{field}}}, which is not a parameter")
+            if not _INTEGER_FORMAT.fullmatch(spec or ""):
+                raise ValueError(
+                    f"the format of {{{field}:{spec}}} can give different arguments one key: "
+                    f"write {{{field}}}, and round or shorten the argument before the call"
+                )
+            if self._fields and _NO_SEPARATOR.fullmatch(self._texts[-1]):
+                raise ValueError(f"the key does not show where {{{field}}} starts: put `:` there")
+            self._fields.append((field, spec or "", conversion))
+            self._texts.append("")
 
-    def key(self, args: tuple[Any, ...], kwargs: dict[str, Any], *, is_call: bool) -> bytes:
-        """Unless `is_call`, only the arguments that the key names are needed."""
-        bind = self._signature.bind if is_call else self._signature.bind_partial
-        bound = bind(*args, **kwargs)
+    def key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+        """The key of a call. Raises `NoKey` if the call cannot be cached."""
+        bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
-        for name in self._names.values():
-            if name not in bound.arguments:
-                raise TypeError(f"missing the argument {name!r}, which the key names")
-        formatter = _KeyFormatter()
-        try:
-            return stored_key(b"", formatter.vformat(self._template, (), bound.arguments))
-        except NoKey:
-            raise
-        except Exception as error:
-            why = f"formatting {{{formatter.field}}} raised {type(error).__name__}"
-            raise NoKey(why) from error
-
-
-class _KeyFormatter(Formatter):
-    """Escapes arguments, so that a `:` in one cannot make the key of another call."""
-
-    field = ""
-
-    def get_field(self, field_name: str, args: Any, kwargs: Any) -> Any:
-        self.field = field_name
-        return super().get_field(field_name, args, kwargs)
-
-    def convert_field(self, value: Any, conversion: str | None) -> Any:
-        converted = super().convert_field(value, conversion)
-        return converted if conversion is None else self._checked(value, converted)
-
-    def format_field(self, value: Any, format_spec: str) -> str:
-        text = self._checked(value, format(value, format_spec))
-        return quote(text, safe="", errors="surrogatepass")
-
-    def _checked(self, value: object, text: str) -> str:
-        if _hides_identity(value, text):
+        texts = []
+        for field, spec, conversion in self._fields:
+            try:
+                value = Formatter().get_field(field, (), bound.arguments)[0]
+                if _is_listed(value) and (not spec or isinstance(value, int)):
+                    texts.append(_text(value, spec, conversion))
+                    continue
+            except Exception as error:
+                raise NoKey(f"formatting {{{field}}} raised {type(error).__name__}") from error
             raise NoKey(
-                f"the text of {{{self.field}}} does not identify it, as with a memory address or a "
-                f"masked secret: name a field that does, such as {{{self.field}.id}}"
+                f"{{{field}}} has a type that the key cannot identify ({type(value).__name__}): "
+                f"pass a plain value, or name a field that has one, such as {{{field}.id}}"
             )
-        return text
+        return self._join(texts)
+
+    def key_to_delete(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
+        """Needs only the arguments that the key names, and takes any type."""
+        bound = self._signature.bind_partial(*args, **kwargs)
+        bound.apply_defaults()
+        texts = []
+        for field, spec, conversion in self._fields:
+            if _parameter(field) not in bound.arguments:
+                raise TypeError(f"missing the argument {_parameter(field)!r}, which the key names")
+            value = Formatter().get_field(field, (), bound.arguments)[0]
+            texts.append(_text(value, spec, conversion))
+        return self._join(texts)
+
+    def _join(self, fields: list[tuple[str, str]]) -> bytes:
+        key = self._texts[0]
+        for number, (marker, text) in enumerate(fields, 1):
+            encoded, after = marker + _quote(text), self._texts[number]
+            # A field ends where the separator first occurs.
+            if number < len(fields) and (encoded + after).find(after) < len(encoded):
+                encoded = marker + f"%{ord(after[0]):02X}".join(map(_quote, text.split(after[0])))
+            key += encoded + after
+        return stored_key(b"", key)
 
 
-def _hides_identity(value: object, text: str) -> bool:
-    """Whether different values can have this text."""
-    if type(value) in (str, bytes, int, float, bool, type(None)):
-        return False
-    parts = _parts(value)
-    if parts is not None:
-        shown = ((part, repr(part)) for part in parts)
-        if any(_hides_identity(part, own) and own in text for part, own in shown):
-            return True
-        # What remains is the class's own text, without any that a user has typed.
-        for part in parts if _OPAQUE.search(text) else ():
-            text = text.replace(repr(part), "")
-    elif isinstance(value, Sized) and not isinstance(value, str) and "..." in text:
-        # Arrays and query sets leave items out.
-        return True
-    if isinstance(value, str) and str.__str__(value) in text:
-        return False
-    return bool(_OPAQUE.search(text)) or f"{id(value):x}" in text or str(id(value)) in text
+def _parameter(field: str) -> str:
+    return re.split(r"[.\[]", field)[0]
 
 
-def _parts(value: Any) -> Iterable[object] | None:
-    if isinstance(value, Mapping):
-        return [*value.keys(), *value.values()]
-    if isinstance(value, list | tuple | set | frozenset | deque):
-        return value
-    if is_dataclass(type(value)):
-        return [getattr(value, field.name, None) for field in fields(value) if field.repr]
-    if names := pydantic_fields(type(value)):
-        return [getattr(value, name, None) for name in names]
-    return None
+def _quote(text: str) -> str:
+    return quote(text, safe="", errors="surrogatepass")
+
+
+def _is_listed(value: Any) -> bool:
+    """A subclass is not listed, because it can have more state than its text shows."""
+    kind = type(value)
+    if kind is dict or kind in _COLLECTIONS:
+        return all(map(_is_listed, value.items() if kind is dict else value))
+    if kind is time:
+        return value.tzinfo is None
+    return kind in _PLAIN or kind in (Decimal, timedelta) or isinstance(value, Enum)
+
+
+def _text(value: Any, spec: str, conversion: str | None) -> tuple[str, str]:
+    """The marker, if any, and the text of a field."""
+    value = _normalized(value)
+    if isinstance(value, str) and conversion in ("r", "a"):
+        return "", Formatter().convert_field(value, conversion)
+    if isinstance(value, (*_COLLECTIONS, dict, Decimal, Enum, time, timedelta)):
+        return _MARKER, _literal(value)
+    return _MARKER if isinstance(value, str) and value == "None" else "", format(value, spec)
+
+
+def _literal(value: Any) -> str:
+    """Like `repr`, but the same for equal values, and in every process."""
+    value = _normalized(value)
+    if isinstance(value, Enum):
+        kind = type(value)
+        # A combination of flags has no name of its own.
+        member = value.name if value.name in kind.__members__ else _literal(value.value)
+        # A process that `multiprocessing` has spawned renames the main module.
+        module = kind.__module__.replace("__mp_main__", "__main__")
+        return f"<{module}.{kind.__qualname__}.{member}>"
+    if isinstance(value, dict):
+        pairs = (f"{_literal(name)}:{_literal(item)}" for name, item in value.items())
+        return "{" + ",".join(sorted(pairs)) + "}"
+    if isinstance(value, set | frozenset):
+        return "set(" + ",".join(sorted(map(_literal, value))) + ")"
+    if isinstance(value, list | tuple):
+        return ("[%s]" if isinstance(value, list) else "(%s)") % ",".join(map(_literal, value))
+    return ascii(value)
+
+
+def _normalized(value: Any) -> Any:
+    """Equal values can differ in their sign, precision, time zone or fold."""
+    if isinstance(value, Enum) and isinstance(value, str | int):
+        return str.__str__(value) if isinstance(value, str) else int(value)
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        return value.astimezone(timezone.utc)
+    if isinstance(value, datetime | time):
+        return value.replace(fold=0)
+    if type(value) is Decimal:
+        return value.normalize(Context(prec=MAX_PREC)) if value else Decimal(0)
+    return value + 0.0 if type(value) is float else value

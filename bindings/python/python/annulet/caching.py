@@ -42,8 +42,8 @@ def memoize(
     - `key`: a format string over the function's parameters. Their values are percent-encoded.
 
     The result is stored as by `put_json`, and is read as the function's return annotation. If
-    it would not come back equal, or the key cannot identify an argument, the call is not cached,
-    and the log says why.
+    it would not come back equal, or a field of the key has a type that cannot identify it, the
+    call is not cached, and the log says why.
     """
     options: dict[str, Any] = {"ttl": ttl, "locks": locks, "wait": wait}
 
@@ -66,21 +66,14 @@ def memoize(
 def invalidate(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Deletes a memoized function's result for these arguments. Await it if that is async.
 
-    Only the arguments that the key names are needed.
+    Only the arguments that the key names are needed. It deletes the key, or raises.
     """
     cache: _Cache | None = getattr(function, "_annulet_cache", None)
     if cache is None:
         raise TypeError("invalidate takes a function that memoize has decorated")
     bound = [function.__self__] if hasattr(function, "__self__") else []
-    try:
-        key = cache.template.key((*bound, *args), kwargs, is_call=False)
-    except NoKey:
-        return _nothing() if cache.is_async else None
+    key = cache.template.key_to_delete((*bound, *args), kwargs)
     return cache.bucket(Bucket if cache.is_async else sync.Bucket).delete(key)
-
-
-async def _nothing() -> None:
-    pass
 
 
 class _Cache:
@@ -135,7 +128,7 @@ class _Cache:
     def _key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
         """Empty if the call cannot be cached."""
         try:
-            return self.template.key(args, kwargs, is_call=True)
+            return self.template.key(args, kwargs)
         except NoKey as error:
             self._log(str(error))
             return b""
