@@ -44,7 +44,7 @@ async def home(request: Request) -> dict[str, str]:
 async def log_in(
     request: Request, name: Annotated[str, Body(embed=True, max_length=100)]
 ) -> None:
-    # A new user gives the session a new ID, which prevents session fixation.
+    # A new value gets a new cookie, which prevents session fixation.
     request.session["user"] = name
 
 

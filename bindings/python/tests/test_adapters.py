@@ -14,7 +14,9 @@ from annulet.cachelib import AnnuletCache as CachelibCache
 from annulet.django import AnnuletCache as DjangoCache
 from annulet.limits import AnnuletStorage, AsyncAnnuletStorage
 from django.core.exceptions import ImproperlyConfigured
+from limits import parse
 from limits.errors import ConfigurationError, StorageError
+from limits.strategies import FixedWindowRateLimiter
 from servers import stopped
 from test_processes import run
 
@@ -168,16 +170,30 @@ def test_adapters_stop_waiting_for_a_hung_cluster_by_default(
         assert list(map(is_rejected, adapters)) == [has_breaker] * 3
 
 
-@pytest.mark.parametrize("options", [{}, {"key_prefix": "pages"}])
-def test_the_cachelib_backend_warns_if_flask_caching_gives_it_no_prefix(
-    options: dict[str, str], caplog: pytest.LogCaptureFixture
-) -> None:
-    config = {
-        "CACHE_TYPE": "annulet.cachelib.AnnuletCache",
-        "CACHE_OPTIONS": {"url": STRONG, **options},
-    }
-    assert flask_caching.Cache(flask.Flask("site"), config=config).set("warned", 1)
-    assert ("CACHE_KEY_PREFIX" in caplog.text) == (not options)
+def test_the_cachelib_backend_refuses_flask_caching_without_a_prefix() -> None:
+    def cache(**options: str) -> flask_caching.Cache:
+        config = {"CACHE_TYPE": "annulet.cachelib.AnnuletCache", "CACHE_OPTIONS": options}
+        return flask_caching.Cache(flask.Flask("site"), config=config)
+
+    with pytest.raises(RuntimeError, match=r"annulet\.flask_caching\.AnnuletCache"):
+        cache(url=STRONG)
+    assert cache(url=STRONG, key_prefix="pages").set("k", 1)
+
+
+@pytest.mark.parametrize("url", [STRONG, LWW])
+def test_incr_stores_what_it_returns_or_raises(url: str) -> None:
+    cache: Any = django_cache(url, "steps", approximate=True)
+    cache.set("k", 1)
+    for step, kind in ((0.5, TypeError), (2**63, OverflowError), (2**63 - 1, OverflowError)):
+        with pytest.raises(kind):
+            cache.incr("k", step)
+    assert cache.get("k") == 1
+
+
+def test_limits_that_differ_share_no_count() -> None:
+    limiter = FixedWindowRateLimiter(AnnuletStorage(STRONG, key_prefix="different"))
+    for text in ("2/hour", "1/hour", "1/2 hours", "1/day"):
+        assert limiter.hit(parse(text), "visitor"), text
 
 
 @pytest.mark.parametrize("ignore", [False, True])

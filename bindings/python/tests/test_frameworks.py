@@ -11,9 +11,8 @@ import socket
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from hashlib import sha256
-from types import SimpleNamespace
 from typing import Any
 
 import annulet.sync
@@ -81,7 +80,7 @@ def log_in(engine: type[CacheSessionStore] = SessionStore) -> str:
 
 def flask_site(url: str, extension: Any = Session, **config: Any) -> flask.Flask:
     app = flask.Flask("site")
-    cache = CachelibCache(url, ignore_exceptions=True)
+    cache = CachelibCache(url, ignore_exceptions=True, approximate=url == LWW)
     app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache, TESTING=True, **config)
     extension(app)
     session, interface = flask.session, vars(app)["session_interface"]
@@ -306,8 +305,6 @@ def test_a_session_change_is_one_read_and_one_write(
         assert SessionStore(session.session_key)["seen"]
     app = flask_site(STRONG)
     cookie = visit(app, "/login")[1]
-    # The first change in a process finds out that the bucket is strong.
-    visit(app, "/buy", cookie)
     with counting_calls(monkeypatch) as purchase:
         visit(app, "/buy", cookie)
     # A login creates the new key, deletes the old one and saves.
@@ -364,7 +361,7 @@ def test_a_slow_flask_request_does_not_undo_a_logout(url: str, logout: str, chan
         return str(flask.session["user"])
 
     cookie = visit(app, "/login")[1]
-    assert visit(app, "/slow", cookie) == ("Ada", "" if logout == "/logout" or changes else cookie)
+    assert visit(app, "/slow", cookie) == ("Ada", "")
     assert visit(app, "/user", cookie)[0] == "None"
 
 
@@ -403,13 +400,13 @@ def is_saved(request: pytest.FixtureRequest, prefix: str) -> Callable[..., bool]
         @app.get("/slow")
         def slow() -> str:
             with ThreadPoolExecutor() as other:
-                other.submit(visit, app, "/as/1", cookie).result()
+                cookies.append(other.submit(visit, app, "/as/1", cookies[0]).result()[1])
             flask.session["last"] = "slow"
             return ""
 
         app.add_url_rule("/last", "last", lambda: str(flask.session["last"]))
-        cookie = visit(app, "/as/0")[1]
-        visit(app, "/slow", cookie)
+        cookies = [visit(app, "/as/0")[1]]
+        cookie = visit(app, "/slow", cookies[0])[1] or cookies[1]
         return {"slow": True, "1": False}[visit(app, "/last", cookie)[0]]
 
     def in_django(field: str, loaded: object, meanwhile: object, **config: Any) -> bool:
@@ -421,8 +418,7 @@ def is_saved(request: pytest.FixtureRequest, prefix: str) -> Callable[..., bool]
             slow["last"] = "slow"
             other.update({field: meanwhile, "last": 1})
             other.save()
-            with suppress(UpdateError):
-                slow.save()
+            slow.save()
             return {"slow": True, 1: False}[SessionStore(other.session_key)["last"]]
 
     return in_flask if framework == "flask" else in_django
@@ -434,14 +430,8 @@ def test_a_slow_save_is_dropped_only_if_the_user_has_changed(is_saved: Callable[
         assert is_saved("user", user("ada"), user("ada")), kind
 
 
-def test_an_edit_of_a_user_with_an_id_drops_no_save(is_saved: Callable[..., bool]) -> None:
-    assert is_saved("user", {"sub": "ada"}, {"sub": "ada", "theme": "dark"})
-    assert is_saved("user", SimpleNamespace(id=0, email="a"), SimpleNamespace(id=0, email="b"))
-
-
-def test_a_setting_names_the_field_of_the_user(is_saved: Callable[..., bool]) -> None:
-    assert is_saved("account", "ada", "bob")
-    assert not is_saved("account", "ada", "bob", SESSION_USER_FIELDS="account")
+def test_the_former_setting_for_the_users_field_is_accepted(is_saved: Callable[..., bool]) -> None:
+    assert not is_saved("account", "ada", "bob", SESSION_USER_FIELDS="user")
 
 
 @both_modes
@@ -475,15 +465,15 @@ class Unpickled:
 
 @both_modes
 @pytest.mark.parametrize(
-    ("user", "value", "is_dropped"),
+    ("user", "value", "is_refused"),
     [
         ("Bob", Unpickled(int, "fails"), True),
-        ("Bob", Unpickled(query), True),
+        ("Bob", Unpickled(query), False),
         ("Ada", Unpickled(query), False),
     ],
 )
 def test_django_keeps_a_login_that_the_event_loop_cannot_unpickle(
-    url: str, prefix: str, user: str, value: object, is_dropped: bool
+    url: str, prefix: str, user: str, value: object, is_refused: bool
 ) -> None:
     with django_site(url, prefix):
         key = log_in()
@@ -491,9 +481,9 @@ def test_django_keeps_a_login_that_the_event_loop_cannot_unpickle(
         slow["seen"] = True
         other.update({"user": user, "value": value})
         other.save()
-        with pytest.raises(UpdateError) if is_dropped else nullcontext():
+        with pytest.raises(UpdateError) if is_refused else nullcontext():
             asyncio.run(slow.asave())
-        assert ("seen" in SessionStore(key)) != is_dropped
+        assert ("seen" in SessionStore(key)) == (user == "Ada")
 
 
 @both_modes
@@ -508,7 +498,7 @@ def test_flask_stores_the_last_of_two_saves_in_one_request(url: str) -> None:
         return ""
 
     cookie = visit(app, "/login")[1]
-    visit(app, "/twice", cookie)
+    cookie = visit(app, "/twice", cookie)[1]
     assert visit(app, "/user", cookie)[0] == "Ada"
 
 
@@ -529,11 +519,10 @@ def test_django_stores_overlapping_saves_in_order_unless_the_user_has_changed(
         slow, other = SessionStore(key), SessionStore(key)
         asyncio.run(save_steps(slow))
         assert other["step"] == 9
-        other["_auth_user_id"] = "another"
+        other["user"] = "another"
         other.save()
-        with pytest.raises(UpdateError):
-            slow.save()
-        assert SessionStore(key)["_auth_user_id"] == "another"
+        slow.save()
+        assert SessionStore(key)["user"] == "another"
 
 
 @both_modes
@@ -541,9 +530,36 @@ def test_flask_keeps_changes_and_regenerates_an_existing_session(url: str) -> No
     before = flask_site(url, flask_session.Session, SESSION_KEY_PREFIX="mine:")
     app = flask_site(url, SESSION_KEY_PREFIX="mine:")
     old = visit(before, "/login")[1]
-    visit(app, "/buy", old)
-    new = visit(app, "/regenerate", old)[1]
+    new = visit(app, "/regenerate", visit(app, "/buy", old)[1])[1]
     assert [visit(before, "/cart", new)[0], visit(app, "/user", old)[0]] == ["[1]", "None"]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_flask_can_sign_the_cookie() -> None:
+    app = flask_site(STRONG, SESSION_USE_SIGNER=True, SECRET_KEY="test")
+    cookie = visit(app, "/buy", visit(app, "/login")[1])[1]
+    assert visit(app, "/cart", cookie)[0] == "[1]"
+    assert visit(app, "/user", cookie.rpartition(".")[0])[0] == "None"
+
+
+@both_modes
+def test_without_refreshing_no_page_view_extends_a_flask_session(url: str, prefix: str) -> None:
+    app = flask_site(url, SESSION_REFRESH_EACH_REQUEST=False, SESSION_KEY_PREFIX=prefix)
+    cookie = visit(app, "/login")[1]
+    cookie = visit(app, "/buy", cookie)[1]
+    with annulet.sync.connect(url) as client:
+        bucket = client.bucket(client.default_bucket())
+        (before,) = bucket.scan_entries(prefix=f"cachelib//{prefix}")
+        assert [visit(app, "/cart", cookie) for _ in range(2)] == [("[1]", "")] * 2
+        (after,) = bucket.scan_entries(prefix=f"cachelib//{prefix}")
+    assert after.expires_at == pytest.approx(before.expires_at, abs=0.002)
+
+
+def test_any_use_of_a_flask_session_renews_it() -> None:
+    app = flask_site(STRONG, SESSION_RENEW_EVERY=0)
+    app.add_url_rule("/has/user", "has", lambda: str("user" in flask.session))
+    cookie = visit(app, "/login")[1]
+    assert visit(app, "/has/user", cookie) == ("True", cookie)
 
 
 def test_only_flask_pages_that_use_the_session_fail_in_an_outage(down: str) -> None:

@@ -3,19 +3,28 @@
 import asyncio
 import copy
 import json
+import secrets
 import socket
 import time
 import uuid
+from base64 import b64decode
 from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from http.cookies import SimpleCookie
+from inspect import signature
 from typing import Any
 
 import annulet.sync
 import pytest
+from annulet import _sessions
 from annulet.starlette import RateLimit, SessionMiddleware
 from fastapi import Depends, FastAPI, Request, WebSocket
 from starlette.datastructures import Headers
+from starlette.middleware import sessions
 
 URL = "annulet:///strong?timeout_ms=30000"
+LWW = "annulet:///plain?timeout_ms=30000"
 
 
 @pytest.fixture
@@ -25,7 +34,7 @@ def unreachable() -> Iterator[str]:
         yield f"annulet://127.0.0.1:{reserved.getsockname()[1]}/web?timeout_ms=20"
 
 
-async def call(app: FastAPI, path: str, cookie: str = "", **scope: Any) -> list[Any]:
+async def call(app: Any, path: str, cookie: str = "", **scope: Any) -> list[Any]:
     """The messages that an application sends."""
     sent: list[Any] = []
     headers = [(b"cookie", cookie.partition(";")[0].encode())]
@@ -66,11 +75,13 @@ def session_site(url: str = URL, **options: Any) -> FastAPI:
     return app
 
 
-@pytest.mark.parametrize("url", [URL, "annulet:///plain?timeout_ms=30000"])
+@pytest.mark.parametrize("url", [URL, LWW])
 def test_a_nested_change_is_saved_and_a_websocket_reads_it(url: str) -> None:
-    app = session_site(url)
+    app = session_site(url, approximate=url == LWW)
     cookie = get(app, "/add/cart")[1]["set-cookie"]
-    get(app, "/add/cart", cookie)
+    cookie = get(app, "/add/cart", cookie)[1]["set-cookie"]
+    # The first use of a new cookie renews the session.
+    get(app, "/", cookie)
     _, headers, body = get(app, "/", cookie)
     assert json.loads(body) == {"cart": ["é", "é"]}
     assert (headers["vary"], headers.get("set-cookie")) == ("Cookie", None)
@@ -89,12 +100,110 @@ def test_the_cookie_has_safe_attributes_and_is_not_stored() -> None:
     assert "Max-Age" not in get(session_site(persistent=False), "/add/cart")[1]["set-cookie"]
 
 
-def test_a_change_of_a_listed_field_moves_the_session_to_a_new_id() -> None:
+def test_an_earlier_cookie_ends_shortly_after_the_first_use_of_a_newer_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(_sessions, "_OVERLAP", 0)
     app = session_site(user_fields="account")
     before = get(app, "/add/cart")[1]["set-cookie"]
     after = get(app, "/add/account", before)[1]["set-cookie"]
+    assert list(json.loads(get(app, "/", before)[2])) == ["cart"]
     assert list(json.loads(get(app, "/", after)[2])) == ["cart", "account"]
     assert get(app, "/", before)[2] == b"{}"
+
+
+def test_a_browser_that_missed_a_cookie_is_renewed_and_can_save(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(_sessions, "_DELIVERY", 0)
+    app = session_site(renew_every=0)
+    cookie = get(app, "/add/cart")[1]["set-cookie"]
+    get(app, "/add/lost", cookie)
+    assert get(app, "/", cookie)[1]["set-cookie"] == cookie
+    cookie = get(app, "/add/theme", cookie)[1]["set-cookie"]
+    assert list(json.loads(get(app, "/", cookie)[2])) == ["cart", "theme"]
+
+
+def test_a_record_stays_small_and_holds_no_cookie() -> None:
+    prefix, large = uuid.uuid4().hex, "x" * 50_000
+    app = session_site(key_prefix=prefix)
+
+    @app.get("/large")
+    def store(request: Request) -> None:
+        request.session["large"] = large
+
+    cookie = get(app, "/large")[1]["set-cookie"]
+    for _ in range(50):
+        cookie = get(app, "/add/cart", cookie)[1]["set-cookie"]
+    session_id, secret = cookie.partition(";")[0].removeprefix("session=").split(".")
+    with annulet.sync.connect(URL) as client:
+        key = f"starlette-session/{prefix}/{sha256(session_id.encode()).hexdigest()}"
+        entry = client.bucket("strong").get(key)
+    assert entry and len(entry.value) < 1.5 * len(large) and secret not in entry.text()
+
+
+def test_a_session_that_was_stored_as_its_fields_needs_the_default_cookie() -> None:
+    session_id = secrets.token_urlsafe(32)
+    with annulet.sync.connect(URL) as client:
+        key = f"starlette-session//{sha256(session_id.encode()).hexdigest()}"
+        client.bucket("strong").put_json(key, {"user": "Ada"}, ttl=600)
+    assert json.loads(get(session_site(), "/", f"session={session_id}")[2]) == {"user": "Ada"}
+    assert get(session_site(session_cookie="admin"), "/", f"admin={session_id}")[2] == b"{}"
+
+
+def test_an_lww_bucket_is_refused_with_the_command_for_a_strong_one() -> None:
+    with pytest.raises(RuntimeError, match=r"session.*--mode strong.*approximate=True"):
+        get(session_site(LWW), "/add/cart")
+
+
+def test_the_middleware_and_its_session_have_the_interface_of_starlettes() -> None:
+    theirs, ours = (
+        signature(one).parameters for one in (sessions.SessionMiddleware, SessionMiddleware)
+    )
+    for name in theirs.keys() - {"secret_key", "max_age"}:
+        assert ours[name].default == theirs[name].default, name
+    app = session_site(partitioned=True)
+
+    @app.get("/mark")
+    def mark(request: Request) -> list[bool]:
+        session: Any = request.session
+        names = {name for name in dir(getattr(sessions, "Session", dict)) if name[0] != "_"}
+        assert names <= set(dir(session))
+        before = session.modified
+        session.mark_modified()
+        return [before, session.modified]
+
+    assert get(app, "/add/cart")[1]["set-cookie"].endswith("; Partitioned")
+    assert json.loads(get(app, "/mark")[2]) == [False, True]
+
+
+@pytest.mark.parametrize("path", ["/shop/add/secret", "/shop/fail"])
+def test_an_outer_session_middleware_never_sees_the_session(path: str) -> None:
+    site, shop = FastAPI(), session_site()
+    scopes = []
+
+    @shop.get("/fail")
+    def fail(request: Request) -> None:
+        request.session["secret"] = 1
+        raise KeyError
+
+    @site.middleware("http")
+    async def between(request: Request, call_next: Any) -> Any:
+        request.session["outer"] = 1
+        scopes.append(request.scope)
+        return await call_next(request)
+
+    async def server(*arguments: Any) -> None:
+        with suppress(KeyError):
+            await site(*arguments)
+
+    site.add_middleware(sessions.SessionMiddleware, secret_key="s", session_cookie="outer")
+    site.mount("/shop", shop)
+    start = asyncio.run(call(server, path))[0]
+    cookies = SimpleCookie("; ".join(Headers(raw=start["headers"]).getlist("set-cookie")))
+    assert json.loads(b64decode(cookies["outer"].value.partition(".")[0])) == {"outer": 1}
+    assert ("session" in cookies) == ("add" in path)
+    assert scopes[0]["route"].path in ("/add/{field}", "/fail")
 
 
 def test_a_failed_load_or_save_gives_503_and_no_cookie(unreachable: str) -> None:
@@ -166,8 +275,24 @@ def test_a_burst_gets_exactly_the_limit_and_is_told_when_to_retry() -> None:
     assert get(app, "/", client=("x" * 5000, 1))[0] == 200
 
 
-@pytest.mark.parametrize(("host", "admitted"), [("2001:db8::{}", 10), ("::ffff:192.0.2.{}", 12)])
-def test_an_ipv6_network_is_one_client(host: str, admitted: int) -> None:
+def test_limits_that_differ_share_no_count() -> None:
+    prefix, request = uuid.uuid4().hex, Request({"type": "http", "client": ("visitor", 1)})
+    for limit, window in [(2, 2_592_000), (1, 2_592_000), (1, 2_592_001)]:
+        asyncio.run(RateLimit(URL, limit=limit, window=window, key_prefix=prefix)(request))
+    with annulet.sync.connect(URL) as client:
+        assert len(list(client.bucket("strong").scan(prefix=f"starlette-limit/{prefix}/"))) == 3
+
+
+@pytest.mark.parametrize(
+    ("host", "admitted"),
+    [
+        ("2001:db8::{}", 10),
+        ("::ffff:192.0.2.{}", 12),
+        ("64:ff9b::192.0.2.{}", 12),
+        ("fd00::{}", 12),
+    ],
+)
+def test_only_a_global_ipv6_network_is_one_client(host: str, admitted: int) -> None:
     app = limited_site()
     statuses = [get(app, "/", client=(host.format(number), 1))[0] for number in range(12)]
     assert statuses.count(200) == admitted

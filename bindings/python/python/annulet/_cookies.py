@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import re
+from typing import Any
 
-_PRIVATE = re.compile(r"(?i)(^|,)\s*(private|no-store)\s*(,|$)")
-_SHARED = re.compile(r"(?i)\s*(public\s*$|s-maxage)")
-_CACHEABLE = re.compile(r'(?i)(^|,)\s*(public|(s-maxage|max-age)="?0*[1-9])')
-
-
-def is_public(cache_control: str) -> bool:
-    """Whether this header lets a shared cache reuse its response."""
-    return not _PRIVATE.search(cache_control) and bool(_CACHEABLE.search(cache_control))
+_SHARED = re.compile(r"(?i)(public|private)$|s-maxage")
+# The headers that CDNs and proxies prefer to `Cache-Control`, such as `CDN-Cache-Control`.
+_PREFERRED = re.compile(r"(?i).+-cache-control|surrogate-control|edge-control|x-accel-expires")
 
 
-def made_private(cache_control: str) -> str:
-    if _PRIVATE.search(cache_control):
-        return cache_control
-    kept = (part.strip() for part in cache_control.split(",") if not _SHARED.match(part))
-    return ", ".join(["private", *filter(None, kept)])
+def make_private(headers: Any) -> None:
+    """Takes the headers of a Starlette or Flask response that sets the cookie."""
+    parts = map(str.strip, ",".join(headers.getlist("Cache-Control")).split(","))
+    kept = [part for part in parts if part and not _SHARED.match(part)]
+    headers["Cache-Control"] = ", ".join(["private", *kept])
+    for name in set(filter(_PREFERRED.fullmatch, headers.keys())):
+        del headers[name]

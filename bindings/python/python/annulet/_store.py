@@ -72,7 +72,7 @@ def stored_key(prefix: bytes, key: str) -> bytes:
     return prefix + encoded
 
 
-class _Superseded(Exception):
+class _Missing(Exception):
     """Ends an update without a write."""
 
 
@@ -157,41 +157,45 @@ class Store:
         return True
 
     async def replace(
-        self, key: str, value: bytes, ttl: float, version: str, is_ours: Callable[[bytes], bool]
+        self,
+        key: str,
+        change: Callable[[bytes], bytes],
+        ttl: float | None,
+        seen: tuple[str, bytes] | None,
     ) -> str | None:
-        """Stores a value only over one that `is_ours`, and returns its version, or else `None`.
+        """Changes a session, and returns its version, or `None` if it does not exist.
 
-        `version` is the one that the caller has last seen, or empty. While it is current, no read
-        is needed. Outside a strong bucket, this undoes a change between its read and its write.
+        `seen` is the version and value that the caller has last seen. While they are current, no
+        read is needed. A `ttl` of `None` keeps the expiry time.
         """
 
-        def change(old: bytes | None) -> bytes:
-            if old is None or not is_ours(old):
-                raise _Superseded
-            return value
+        def change_existing(old: bytes | None) -> bytes:
+            if old is None:
+                raise _Missing
+            return change(old)
 
-        if ttl <= 0:
+        if ttl is not None and ttl <= 0:
             return "" if await self.remove(key) else None
-        ttl, stored_key = max(ttl, _TTL_MIN), self._key(key)
-        if version and self._connection.is_strong:
+        bucket, stored_key, ttl = self._bucket(), self._key(key), ttl and max(ttl, _TTL_MIN)
+        if seen and seen[0] and ttl and self._connection.is_strong:
             # The update below repeats any error that has another cause than the version.
             with suppress(Conflict, InvalidInput):
-                put = self._bucket().put_if_version(stored_key, value, version, ttl=ttl)
+                put = bucket.put_if_version(stored_key, change(seen[1]), seen[0], ttl=ttl)
                 return (await put).version
-        if self._connection.is_strong is not False:
+        if self._is_exact():
             try:
-                update = self._bucket().update(stored_key, change, ttl=ttl)
-                written = await _probe(update, has_fallback=True)
+                update = bucket.update(stored_key, change_existing, ttl=ttl, keep_ttl=not ttl)
+                written = await _probe(update, has_fallback=self._is_approximate)
                 self._connection.is_strong = True
                 return None if written is None else written.version
-            except _Superseded:
+            except _Missing:
                 return None
             except InvalidInput as error:
-                if error.reason != _WRONG_MODE:
-                    raise
-                self._connection.is_strong = False
-        entry = await self.get(key)
-        return "" if entry and is_ours(entry.value) and await self.set(key, value, ttl) else None
+                self._approximate_or_raise("saving a session", error)
+        if (entry := await self.get(key)) is None:
+            return None
+        await self._overwrite(entry, key, change(entry.value), ttl)
+        return ""
 
     async def touch(self, key: str, ttl: float) -> bool:
         if ttl <= 0:
@@ -246,9 +250,9 @@ class Store:
 
     async def add(self, key: str, value: bytes, ttl: float) -> bool:
         """Stores a value unless the key has one, and returns whether it did."""
-        return await self.insert(key, value, ttl) is not None
+        return await self.insert(key, value, ttl, "adding a key") is not None
 
-    async def insert(self, key: str, value: bytes, ttl: float) -> str | None:
+    async def insert(self, key: str, value: bytes, ttl: float, action: str) -> str | None:
         """Like `add`, but returns a version for `replace`, or `None` if the key has a value."""
         if ttl > 0 and self._is_exact():
             try:
@@ -260,7 +264,7 @@ class Store:
             except Conflict:
                 return None
             except InvalidInput as error:
-                self._approximate_or_raise("adding a key", error)
+                self._approximate_or_raise(action, error)
         if await self._bucket().exists(self._key(key)):
             return None
         if ttl > 0:
@@ -269,6 +273,10 @@ class Store:
 
     async def increment(self, key: str, by: int, ttl: float | None) -> int:
         """Adds to a counter. `ttl` is for a new counter; `None` raises `KeyError` instead."""
+        # Not a `ValueError`, which callers of Django's `incr` take for a missing key.
+        if not isinstance(by, int):
+            raise TypeError(f"cannot increment {key!r} by {by!r}: pass an integer")
+        by = _in_range(int(by), key)
         ttl = None if ttl is None else max(ttl, _TTL_MIN)
         if self._is_exact():
             try:
@@ -292,15 +300,18 @@ class Store:
             await self._put(key, b"%d" % by, ttl)
             return by
         try:
-            count = int(entry.value) + by
+            count = _in_range(int(entry.value) + by, key)
         except ValueError:
             raise _not_integer(key) from None
-        ttl = float("inf") if entry.expires_at is None else None
-        put = self._bucket().put(
-            self._key(key), b"%d" % count, ttl=ttl, expires_at=entry.expires_at
-        )
-        self._refuse_siblings(await put)
+        await self._overwrite(entry, key, b"%d" % count, None)
         return count
+
+    async def _overwrite(self, entry: Entry, key: str, value: bytes, ttl: float | None) -> None:
+        """Without a `ttl`, the value gets the entry's expiry time."""
+        expires_at = None if ttl else entry.expires_at
+        ttl = ttl or (float("inf") if expires_at is None else None)
+        put = self._bucket().put(self._key(key), value, ttl=ttl, expires_at=expires_at)
+        self._refuse_siblings(await put)
 
     async def _put(self, key: str, value: bytes, ttl: float) -> None:
         if ttl <= 0:
@@ -429,6 +440,12 @@ def _checked(results: Iterable[_T | Error]) -> list[_T]:
             raise result
         checked.append(result)
     return checked
+
+
+def _in_range(number: int, key: str) -> int:
+    if not -(2**63) <= number < 2**63:
+        raise OverflowError(f"cannot increment {key!r}: a counter and its step have 64 bits")
+    return number
 
 
 def _not_integer(key: str) -> TypeError:

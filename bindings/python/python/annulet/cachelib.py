@@ -15,7 +15,7 @@ from cachelib import BaseCache
 from cachelib.serializers import BaseSerializer, RedisSerializer
 
 from . import Entry
-from ._lenient import LOG, lenient_if
+from ._lenient import lenient_if
 from ._store import Framework, NearCache, Store, finish
 
 __all__ = ["AnnuletCache"]
@@ -45,17 +45,17 @@ class AnnuletCache(BaseCache):
         near_cache: Mapping[str, float] | None = None,
         **options: Any,
     ) -> None:
+        if key_prefix is None and sys._getframe(1).f_globals.get("__name__") == "flask_caching":
+            raise RuntimeError(
+                "Flask-Caching does not pass CACHE_KEY_PREFIX to annulet.cachelib, so applications "
+                "in one bucket would share their entries: set CACHE_TYPE to "
+                "annulet.flask_caching.AnnuletCache, or put `key_prefix` in CACHE_OPTIONS"
+            )
         # Not `super()`: before 2.5, Flask-Caching's base class takes other arguments.
         BaseCache.__init__(self, default_timeout, ignore_delete_many_errors)
         self._near_cache = NearCache.parse(near_cache)
         self._strict = Store(_CACHELIB, url, key_prefix or "", options, blocking=True)
         self._store = lenient_if(ignore_exceptions, "ignore_exceptions", self._strict, _is_session)
-        if key_prefix is None and sys._getframe(1).f_globals.get("__name__") == "flask_caching":
-            LOG.warning(
-                "Flask-Caching does not pass CACHE_KEY_PREFIX to annulet.cachelib, so applications "
-                "in one bucket share their entries: set CACHE_TYPE to "
-                "annulet.flask_caching.AnnuletCache"
-            )
 
     def get(self, key: str) -> Any:
         return self._loads(finish(self._store.get(str(key), self._near(key))))

@@ -3,7 +3,8 @@
     SESSION_ENGINE = "annulet.django_sessions"
 
 Sessions are in the cache that `SESSION_CACHE_ALIAS` names, under the same keys as those of Django's
-`cache` engine. The two engines can therefore serve one site during a deployment.
+`cache` engine if the cookie has its default name. The two engines can then serve one site during a
+deployment.
 """
 
 from __future__ import annotations
@@ -21,16 +22,13 @@ from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperatio
 from django.utils.crypto import get_random_string
 
 from . import Entry
+from ._changes import reconcile
 from ._lenient import LOG
 from ._store import Store, finish
 from ._turns import async_turn, turn
-from ._users import USUAL_FIELDS, is_same_user, user_fields
 from .django import AnnuletCache, _dumps, _from_async, _loads
 
 __all__ = ["SessionStore"]
-
-# The first is `django.contrib.auth.SESSION_KEY`, whose module needs its app to be installed.
-_USER_FIELDS = ("_auth_user_id", *USUAL_FIELDS)
 
 
 class SessionStore(cache.SessionStore):
@@ -94,7 +92,7 @@ class SessionStore(cache.SessionStore):
             try:
                 await self._write(self._cache._strict_async, value, ttl, must_create)
             except SynchronousOnlyOperation:
-                # Unpickling the stored session, to find its user, queries the database.
+                # Unpickling the stored session, to compare it, queries the database.
                 await sync_to_async(self._write_sync)(value, ttl, must_create)
 
     def delete(self, session_key: str | None = None) -> None:
@@ -131,28 +129,35 @@ class SessionStore(cache.SessionStore):
 
     async def _write(self, store: Store, value: bytes, ttl: float, must_create: bool) -> None:
         session_key, version = self.session_key, None
-        seen_key, seen_version, seen_value = self._seen
+        seen_key, seen_version, loaded = self._seen
+        is_loaded, stored = seen_key == session_key, value
 
-        def has_same_user(old: bytes) -> bool:
-            return seen_key != session_key or old == seen_value or _is_same_user(old, seen_value)
+        def change(old: bytes) -> bytes:
+            nonlocal stored
+            stored = _reconciled(loaded, old, value) if is_loaded and old != loaded else value
+            return stored
 
         # Loading a deleted session has reset its key.
         if session_key and must_create:
-            version = await store.insert(self._key(session_key), value, ttl)
+            version = await store.insert(self._key(session_key), value, ttl, "saving a session")
         elif session_key:
-            seen = seen_version if seen_key == session_key else ""
-            version = await store.replace(self._key(session_key), value, ttl, seen, has_same_user)
+            seen = (seen_version, loaded) if is_loaded else None
+            version = await store.replace(self._key(session_key), change, ttl, seen)
         if version is None:
             raise CreateError if must_create else UpdateError
-        self._seen = (session_key, version, value)
+        if stored is value:
+            self._seen = (session_key, version, value)
 
     async def _delete(self, store: Store, session_key: str | None) -> None:
         if session_key := self.session_key if session_key is None else session_key:
             await store.remove(self._key(session_key))
 
     def _key(self, session_key: str) -> str:
+        # The name comes first, where no cookie's value can supply it.
+        name = settings.SESSION_COOKIE_NAME
+        scope = "" if name == "sessionid" else f"{name}:"
         # Not validated, because Django would put an unusual cookie into a warning.
-        return self._cache.make_key(self.cache_key_prefix + session_key)
+        return self._cache.make_key(scope + self.cache_key_prefix + session_key)
 
     def _contents(self, entry: Entry | None) -> dict[str, Any]:
         if entry is not None:
@@ -171,12 +176,11 @@ class SessionStore(cache.SessionStore):
         return {}
 
 
-def _is_same_user(first: bytes, second: bytes) -> bool:
-    fields = user_fields(getattr(settings, "SESSION_USER_FIELDS", _USER_FIELDS))
+def _reconciled(loaded: bytes, stored: bytes, own: bytes) -> bytes:
     try:
-        return is_same_user(pickle.loads(first), pickle.loads(second), fields)
+        return _dumps(reconcile(*map(pickle.loads, (loaded, stored, own))))
     except SynchronousOnlyOperation:
         raise
-    except Exception:
+    except Exception as error:
         # During a deployment, newer code may have stored a login with a class that this code lacks.
-        return False
+        raise UpdateError from error

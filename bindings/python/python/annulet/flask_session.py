@@ -1,38 +1,35 @@
-"""Flask-Session, with a save that does not undo a concurrent logout.
+"""Flask-Session, with logins that no earlier cookie sees, and logouts that no slow save undoes.
 
     app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=AnnuletCache("annulet:///web"))
     Session(app)
 
-The settings and the stored sessions are those of `flask_session.Session`.
+The settings are those of `flask_session.Session`, whose sessions it also reads.
 """
 
 from __future__ import annotations
 
 from abc import ABC
-from contextlib import suppress
-from contextvars import ContextVar
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NoReturn
 
 import flask_session  # type: ignore[import-untyped]
 from flask import Flask, Request, Response
 from flask.sessions import SessionMixin
-from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[import-untyped]
+from flask_session.cachelib import (  # type: ignore[import-untyped]
+    CacheLibSession,
+    CacheLibSessionInterface,
+)
+from itsdangerous import BadSignature
 
-from . import Entry, Error
-from ._cookies import is_public, made_private
+from . import Error
+from ._cookies import make_private
 from ._lifetime import Lifetime, seconds
+from ._sessions import Sessions, StoredSession, Tracked
 from ._store import finish
 from ._turns import turn
-from ._users import USUAL_FIELDS, is_same_user, user_fields
 from .cachelib import AnnuletCache
 
 __all__ = ["Session"]
-
-# The entry of the session that was just read. Flask-Session passes on only its contents.
-_entry: ContextVar[Entry | None] = ContextVar("annulet_session_entry", default=None)
-# The fields that say who is logged in: that of Flask-Login, and the usual others.
-_USER_FIELDS = ("_user_id", *USUAL_FIELDS)
 
 
 class Session(flask_session.Session):  # type: ignore[misc]
@@ -47,118 +44,96 @@ class Session(flask_session.Session):  # type: ignore[misc]
                 "SESSION_CACHELIB to an annulet.cachelib.AnnuletCache"
             )
         super().init_app(app)
-        fields = user_fields(app.config.get("SESSION_USER_FIELDS", _USER_FIELDS))
-        renew_every = seconds("SESSION_RENEW_EVERY", app.config.get("SESSION_RENEW_EVERY", 0))
+        renew_every = seconds("SESSION_RENEW_EVERY", app.config.get("SESSION_RENEW_EVERY", 60))
         # Without this setting, requests do not extend a session, so its expiry stays exact.
         if not app.config["SESSION_REFRESH_EACH_REQUEST"]:
             renew_every = 0
-        app.session_interface = _Interface(app.session_interface, fields, renew_every)
+        app.session_interface = _Interface(app, renew_every)
+
+
+class _Session(Tracked, CacheLibSession):  # type: ignore[misc]
+    _stored: StoredSession | None = None
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # A copy or a pickle has only the contents.
+        return dict, (dict(self),)
 
 
 class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     cache: AnnuletCache
+    session_class = _Session
 
-    def __init__(self, configured: object, fields: tuple[str, ...], renew_every: float) -> None:
-        self.__dict__.update(vars(configured))
-        self._user_fields = fields
+    def __init__(self, app: Flask, renew_every: float) -> None:
+        self.__dict__.update(vars(app.session_interface))
+        self._app = app
         self._renew_every = renew_every
+        self._sessions = Sessions(self.cache._strict, self._get_store_id, self._dumps, self._loads)
 
     def open_session(self, app: Flask, request: Request) -> Any:
+        cookie = request.cookies.get(self.get_cookie_name(app), "")
         try:
-            session = super().open_session(app, request)
+            cookie = self._unsign(app, cookie) if cookie and self.use_signer else cookie
+        except BadSignature:
+            cookie = ""
+        stored = StoredSession(self._sessions, self._generate_sid(self.sid_length))
+        try:
+            fields = finish(stored.load(cookie))
         except Error as error:
             return _Unreadable(error)
-        # Empty sessions are never stored, so an empty one is new.
-        if session and (entry := _entry.get()):
-            session._loaded = _Loaded(
-                session.sid, entry.value, entry.version, self._dumps(session), entry
-            )
+        session = _Session(fields, sid=stored.id, permanent=not fields and self.permanent)
+        session._stored = stored
         return session
 
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
-        cache_control = ", ".join(response.headers.getlist("Cache-Control"))
-        if isinstance(session, _Unreadable):
+        if isinstance(session, _Unreadable) or not (session.accessed or session.modified):
             return
-        cookies = len(response.headers.getlist("Set-Cookie"))
-        if is_public(cache_control) and self._is_unchanged(session):
-            if session.accessed:
-                response.vary.add("Cookie")
+        response.vary.add("Cookie")
+        # `regenerate` has deleted the session, and given it a new ID.
+        if session._stored is None or session._stored.id != session.sid:
+            session._stored = StoredSession(self._sessions, session.sid)
+        lifetime, may_renew = self._lifetime(app), self.should_set_storage(app, session)
+        with turn(session.sid):
+            cookie = finish(session._stored.save(session, lifetime, may_renew=may_renew))
+        if cookie is None:
             return
-        # A session that may be deleted sets no cookie, which could replace that of a new login.
-        with suppress(_NotSaved):
-            super().save_session(app, session, response)
-        if len(response.headers.getlist("Set-Cookie")) > cookies:
-            response.headers["Cache-Control"] = made_private(cache_control)
-
-    def _is_unchanged(self, session: Any) -> bool:
-        loaded: _Loaded = getattr(session, "_loaded", _Loaded())
-        # The request's own save, as in `regenerate`, leaves no entry.
-        is_same = loaded.entry is not None and session.sid == loaded.sid
-        return is_same and self._dumps(session) == loaded.unchanged
+        name = self.get_cookie_name(app)
+        attributes = {
+            "domain": self.get_cookie_domain(app),
+            "path": self.get_cookie_path(app),
+            "httponly": self.get_cookie_httponly(app),
+            "secure": self.get_cookie_secure(app),
+            "samesite": self.get_cookie_samesite(app),
+        }
+        if cookie:
+            cookie = self._sign(app, cookie) if self.use_signer else cookie
+            expires = self.get_expiration_time(app, session)
+            response.set_cookie(name, cookie, expires=expires, **attributes)
+        else:
+            response.delete_cookie(name, **attributes)
+        make_private(response.headers)
 
     def get_expiration_time(self, app: Flask, session: SessionMixin) -> datetime | None:
         expires: datetime | None = super().get_expiration_time(app, session)
-        interval = self._lifetime(app.permanent_session_lifetime).interval
-        return expires and expires + timedelta(seconds=interval)
+        return expires and expires + timedelta(seconds=self._lifetime(app).interval)
 
-    def _lifetime(self, configured: timedelta) -> Lifetime:
-        return Lifetime(self.cache._ttl(configured), self._renew_every)
+    def _lifetime(self, app: Flask) -> Lifetime:
+        return Lifetime(self.cache._ttl(app.permanent_session_lifetime), self._renew_every)
 
-    def _retrieve_session_data(self, store_id: str) -> Any:
-        entry = finish(self.cache._strict.get(store_id))
-        _entry.set(entry)
-        return self.cache._loads(entry)
+    def _get_store_id(self, sid: str) -> str:
+        name = self.get_cookie_name(self._app)
+        return f"{self.key_prefix}{sid}" + ("" if name == "session" else f".{name}")
 
     def _delete_session(self, store_id: str) -> None:
         finish(self.cache._strict.remove(store_id))
 
-    def _upsert_session(self, session_lifetime: timedelta, session: Any, store_id: str) -> None:
-        with turn(store_id):
-            self._write(session, store_id, self._lifetime(session_lifetime))
+    def _loads(self, value: bytes) -> Any:
+        return self.cache.serializer.loads(value)
 
-    def _write(self, session: Any, store_id: str, lifetime: Lifetime) -> None:
-        ttl = lifetime.stored_ttl
-        store, value = self.cache._strict, self._dumps(session)
-        loaded: _Loaded = getattr(session, "_loaded", _Loaded())
-
-        def has_same_user(old: bytes) -> bool:
-            loads = self.cache.serializer.loads
-            return old == loaded.stored or is_same_user(
-                loads(old) or {}, loads(loaded.stored) or {}, self._user_fields
-            )
-
-        if session.sid != loaded.sid:
-            version = "" if finish(store.set(store_id, value, ttl)) else None
-        elif value == loaded.unchanged:
-            # Writing the old contents would undo another request's changes.
-            is_renewed = finish(lifetime.renew(store, store_id, loaded.entry))
-            version = loaded.version if is_renewed else None
-        else:
-            version = finish(store.replace(store_id, value, ttl, loaded.version, has_same_user))
-        if version is None:
-            raise _NotSaved
-        session._loaded = _Loaded(session.sid, value, version, value)
-
-    def _dumps(self, session: Any) -> bytes:
-        value = self.cache.serializer.dumps(dict(session))
+    def _dumps(self, record: object) -> bytes:
+        value = self.cache.serializer.dumps(record)
         if value is None:
             raise TypeError("cannot save the session: it has a value that cannot be serialized")
         return value
-
-
-class _Loaded(NamedTuple):
-    """The session as this request last read or wrote it."""
-
-    sid: str | None = None
-    stored: bytes = b""
-    version: str = ""
-    # Serializing a session again can give other bytes than those that were read.
-    unchanged: bytes = b""
-    entry: Entry | None = None
-
-
-class _NotSaved(Exception):
-    """The session needs no write, or was deleted or given another user after it was loaded."""
 
 
 class _Unreadable(SessionMixin):
