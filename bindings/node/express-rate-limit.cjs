@@ -2,12 +2,10 @@
 'use strict'
 // A store for express-rate-limit. express-rate-limit.d.ts documents it.
 
-const { Floods } = require('./floods.cjs')
-const { flag } = require('./given.cjs')
-const { Connection, OutageLog, asObject, refuseSiblings } = require('./store.cjs')
+const { Connection, OutageLog, asObject, refuseInexact } = require('./store.cjs')
 const { INCREMENT, prefixOf, storedKey } = require('./store.cjs')
 
-/** @import { AnnuletError, Bucket, Mode } from './index.js' */
+/** @import { AnnuletError, Bucket } from './index.js' */
 
 /** The window until `init` is called: express-rate-limit's default. */
 const WINDOW_MS_DEFAULT = 60_000
@@ -16,23 +14,26 @@ class RateLimitStore {
   #connection
   #log
   #windowMs = WINDOW_MS_DEFAULT
-  #limit = Infinity
-  #floods = new Floods()
+  #namespace
+  #isShared = false
 
   /** @param {import('./express-rate-limit.js').RateLimitStoreOptions} [options] */
   constructor(options = {}) {
     const { namespace, approximate, logger, ...rest } = asObject(options)
-    const refusal = flag('approximate', approximate) ? refuseSiblings : refuseInexact
+    const refusal = refuseInexact(approximate, 'concurrent requests cannot be counted exactly')
     this.#connection = new Connection(rest, refusal)
     this.#log = new OutageLog('rate-limit decrement', logger)
-    this.prefix = prefixOf('rate-limit', namespace)
+    this.prefix = this.#namespace = prefixOf('rate-limit', namespace)
   }
 
   /** @param {{ windowMs: number, limit?: unknown }} options */
   init({ windowMs, limit }) {
-    this.#windowMs = windowMs
     // A function can give each request another limit.
-    this.#limit = typeof limit === 'number' ? limit : Infinity
+    const prefix = `${this.#namespace}${typeof limit === 'number' ? limit : ''}/${windowMs}/`
+    // express-rate-limit would only log an exception from here.
+    this.#isShared ||= this.prefix !== this.#namespace && this.prefix !== prefix
+    this.prefix = prefix
+    this.#windowMs = windowMs
   }
 
   /** @param {string} key */
@@ -43,30 +44,28 @@ class RateLimitStore {
 
   /** @param {string} key */
   increment(key) {
-    return this[INCREMENT](key, this.#windowMs, this.#limit)
+    return this[INCREMENT](key, this.#windowMs)
   }
 
   /**
    * @param {string} key
    * @param {number} windowMs
-   * @param {number} limit
    */
-  async [INCREMENT](key, windowMs, limit) {
+  async [INCREMENT](key, windowMs) {
+    if (this.#isShared) {
+      throw new Error('two limiters would share their counts: give each its own RateLimitStore')
+    }
     const { bucket, mode } = await this.#connection.open()
-    const known = this.#floods.count(this.#name(key), limit)
-    if (known) return info(known.value, known.expiresAtMs)
     const { value, expiresAtMs } =
       mode === 'strong'
         ? await bucket.incrementDetailed(this.#key(key), 1, { ttlMs: windowMs })
         : await this.#addApproximately(bucket, key, 1, windowMs)
-    this.#floods.record(this.#name(key), limit, { value: Number(value), expiresAtMs })
     // A decrement that arrives after a reset can take the count below zero.
     return info(Math.max(1, Number(value)), expiresAtMs)
   }
 
   /** @param {string} key */
   async decrement(key) {
-    if (this.#floods.refund(this.#name(key))) return
     try {
       const { bucket, mode } = await this.#connection.open()
       if (mode === 'strong') await bucket.increment(this.#key(key), -1, { mustExist: true })
@@ -81,12 +80,10 @@ class RateLimitStore {
 
   /** @param {string} key */
   async resetKey(key) {
-    this.#floods.forget(this.#name(key))
     await (await this.#connection.bucket()).delete(this.#key(key))
   }
 
   async resetAll() {
-    this.#floods.forget()
     await (await this.#connection.bucket()).deletePrefix(this.prefix)
   }
 
@@ -97,15 +94,6 @@ class RateLimitStore {
   /** @param {string} key */
   #key(key) {
     return storedKey(this.prefix, key)
-  }
-
-  /**
-   * A key of bounded length, as text.
-   *
-   * @param {string} key
-   */
-  #name(key) {
-    return String(this.#key(key))
   }
 
   /**
@@ -130,16 +118,6 @@ class RateLimitStore {
  */
 function info(totalHits, expiresAtMs) {
   return { totalHits, resetTime: expiresAtMs === null ? undefined : new Date(expiresAtMs) }
-}
-
-/** @param {Mode} mode */
-function refuseInexact(mode) {
-  if (mode === 'strong') return undefined
-  return (
-    'in which concurrent requests cannot be counted exactly: create a bucket with ' +
-    '`annulet bucket create NAME --mode strong` and pass it as `bucket`, or pass ' +
-    '`approximate: true` with an lww bucket'
-  )
 }
 
 module.exports = { RateLimitStore }

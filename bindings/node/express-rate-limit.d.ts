@@ -1,7 +1,7 @@
 import type { Logger, StoreOptions } from './store.js'
 
 export interface RateLimitStoreOptions extends StoreOptions {
-  /** Separates the counters of limiters that share a bucket. */
+  /** Separates limiters that have the same bucket, window and limit. */
   namespace?: string | undefined
   /**
    * Allows an `lww` bucket. Concurrent requests then overwrite each other's counts, so a burst can
@@ -26,16 +26,16 @@ export interface RateLimitInfo {
  */
 export declare class RateLimitStore {
   constructor(options?: RateLimitStoreOptions)
-  /** The start of this limiter's keys. */
+  /** The start of this limiter's keys. After `init`, it includes the limit and the window. */
   readonly prefix: string
   /** express-rate-limit calls this. */
-  init(options: { windowMs: number }): void
+  init(options: { windowMs: number; limit?: unknown }): void
   get(key: string): Promise<RateLimitInfo | undefined>
   increment(key: string): Promise<RateLimitInfo>
   /** During an outage it logs the failure instead of rejecting. */
   decrement(key: string): Promise<void>
   resetKey(key: string): Promise<void>
-  /** Deletes the counters of this namespace. It is not atomic. */
+  /** Deletes the counters under `prefix`. It is not atomic. */
   resetAll(): Promise<void>
   /** Closes the client, unless it was passed in. */
   shutdown(): Promise<void>

@@ -6,12 +6,10 @@ const { json } = require('./given.cjs')
 const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.cjs')
 const { storedKey } = require('./store.cjs')
 
-/** @import { Callback, Cookie, Settings } from './sessions.cjs' */
+/** @import { Callback, Cookie, Seen, Settings } from './sessions.cjs' */
 /** @typedef {{ cookie?: Cookie, save?: unknown, encryptedSessionId?: unknown }} Data */
-/** @typedef {{ id: string, version?: string, expiresAtMs: number | null, user?: string }} Stored */
+/** @typedef {Seen & { id: string, expiresAtMs: number | null }} Stored */
 /** @typedef {{ createSession(request: object, data: Data): Data }} Store */
-
-let hasWarnedOfFastify = false
 
 /**
  * The caller passes the module, because a package that is installed as a link cannot resolve the
@@ -34,7 +32,7 @@ function sessionStore(session, options = {}) {
  * @param {Settings} settings
  */
 function sessionMethods(store, settings) {
-  const { connection, prefix, lifetime, userOf } = settings
+  const { connection, prefix, lifetime } = settings
   const [call, inTurn] = [caller(connection), orderedCaller(connection)]
   const { createSession } = store
   /**
@@ -44,8 +42,6 @@ function sessionMethods(store, settings) {
    * @type {WeakMap<Data, Stored | undefined>}
    */
   const storedAs = new WeakMap()
-  /** @param {unknown} value A session as JSON text. */
-  const userIn = (value) => JSON.stringify(userOf(JSON.parse(String(value))))
   /** @param {string} id */
   const key = (id) => storedKey(prefix, id)
 
@@ -62,7 +58,7 @@ function sessionMethods(store, settings) {
           data.cookie.expires = new Date(endMs).toISOString()
         }
         const { version, expiresAtMs } = entry
-        storedAs.set(data, { id, version, expiresAtMs, user: JSON.stringify(userOf(data)) })
+        storedAs.set(data, { id, version, expiresAtMs, text: entry.text() })
         return data
       }),
 
@@ -76,20 +72,23 @@ function sessionMethods(store, settings) {
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     set: (id, data, callback) =>
       inTurn(id, callback, () => {
-        warnOfFastify(data)
-        const [value, until] = [json(data), lifetime.expiry(data.cookie)]
+        // Before 11.2, Fastify's plugin accepts this store, but hides which sessions it has loaded.
+        if (data?.encryptedSessionId !== undefined) {
+          throw new Error('a slow request could undo a logout: use annulet/fastify-session')
+        }
+        const [text, until] = [String(json(data)), lifetime.expiry(data.cookie)]
         const expiresAtMs = lifetime.expiresAtMs(data.cookie)
         return async (bucket, mode) => {
           const stored = storedAs.get(data)
-          /** @param {Buffer | null} old */
-          const isOurs = (old) => old !== null && userIn(old) === stored?.user
-          const written = await (stored?.id === id
-            ? replace(key(id), value, stored.version, isOurs, until, bucket, mode)
-            : bucket.put(key(id), value, until))
-          // A request can save its new session again, after a logout.
-          if (written !== null && (stored?.id === id || typeof data.save === 'function')) {
-            storedAs.set(data, { id, version: written.version, expiresAtMs, user: userIn(value) })
+          if (stored?.id === id) {
+            const seen = await replace(key(id), text, stored, until, bucket, mode)
+            if (seen !== null) storedAs.set(data, { ...seen, id, expiresAtMs })
+            return
           }
+          const { version } = await bucket.put(key(id), text, until)
+          // A request can save its new session again, after a logout.
+          if (typeof data.save !== 'function') return
+          storedAs.set(data, { id, version, text, expiresAtMs })
         }
       }),
 
@@ -120,20 +119,6 @@ function toucher({ prefix, lifetime }, inTurn, storedAs) {
       }
       await bucket.touch(key, lifetime.expiry(data.cookie))
     })
-}
-
-/**
- * Before 11.2, Fastify's plugin accepts this store, but hides which sessions it has loaded.
- *
- * @param {Data} data
- */
-function warnOfFastify(data) {
-  if (hasWarnedOfFastify || data?.encryptedSessionId === undefined) return
-  hasWarnedOfFastify = true
-  process.emitWarning(
-    'with annulet/express-session in Fastify, a slow request can undo a logout: ' +
-      'use annulet/fastify-session',
-  )
 }
 
 /** @param {Settings} settings */

@@ -11,11 +11,9 @@ export interface SessionStoreOptions extends StoreOptions {
    * Express, which writes on every request.
    */
   renewEveryMs?: number | undefined
-  /**
-   * Returns who is logged in, as a JSON value. By default that is the fields `passport.user`,
-   * `user`, `userId`, `user_id` and `username`. An object there is identified by the first of `id`,
-   * `_id`, `sub`, `username` and `email` that it has, and otherwise by its whole value.
-   */
+  /** Allows an `lww` bucket, in which a save can undo a logout that comes just before it. */
+  approximate?: boolean | undefined
+  /** @deprecated It has no effect, because every field is protected. */
   userOf?: ((session: any) => unknown) | undefined
 }
 
@@ -29,11 +27,11 @@ export type SessionStore<Store> = Store &
 /**
  * Creates a store for express-session, whose module is the first argument.
  *
- * Saving a loaded session does nothing if it has been destroyed or has expired, or if its user has
- * changed. In an `lww` bucket, a logout between that check and the write can still be undone.
+ * It needs a `strong` bucket. A slow request neither recreates a session that has ended, nor
+ * restores a field that another request has removed or replaced.
  *
  * ```js
- * app.use(session({ store: sessionStore(session), secret }))
+ * app.use(session({ store: sessionStore(session, { bucket: 'web' }), secret }))
  * ```
  */
 export declare function sessionStore<Store>(

@@ -17,17 +17,15 @@ function rateLimitStore(options = {}) {
   const counters = new RateLimitStore(options)
   return class Store {
     #scope
-    #bans
 
     /** @param {Record<string, any>} settings Those of the plugin, or of one route or limiter. */
     constructor(settings) {
       const name = UNSUPPORTED.find((one) => settings[one])
       if (name) throw new TypeError(`the Annulet store has fixed windows: remove \`${name}\``)
       const { routeInfo, max, timeWindow } = settings
-      this.#bans = settings.ban >= 0
       // A limiter of `createRateLimit` has no route, so only its settings tell it from the others.
-      const scope = routeInfo?.url ? [routeInfo.method, routeInfo.url] : [max, timeWindow]
-      this.#scope = JSON.stringify(routeInfo ? scope : [])
+      const route = routeInfo ? [routeInfo.method, routeInfo.url] : []
+      this.#scope = JSON.stringify([max, timeWindow, ...route])
     }
 
     static close() {
@@ -39,11 +37,9 @@ function rateLimitStore(options = {}) {
       return new Store(settings)
     }
 
-    /** @type {(key: string, callback: Callback, windowMs: number, max?: number) => void} */
-    incr(key, callback, windowMs, max = Infinity) {
-      // A ban needs the exact count above the limit.
-      const limit = this.#bans ? Infinity : max
-      report(callback, counters[INCREMENT](this.#scope + key, windowMs, limit).then(state))
+    /** @type {(key: string, callback: Callback, windowMs: number) => void} */
+    incr(key, callback, windowMs) {
+      report(callback, counters[INCREMENT](this.#scope + key, windowMs).then(state))
     }
 
     /** @type {(key: string, callback: Callback) => void} */

@@ -7,15 +7,16 @@ const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.
 const { asObject, storedKey } = require('./store.cjs')
 
 /** @import { Bucket, Mode } from './index.js' */
-/** @import { Callback, Cookie, Settings } from './sessions.cjs' */
+/** @import { Callback, Cookie, Seen as Stored, Settings } from './sessions.cjs' */
 /** @import { SessionStoreOptions } from './express-session.js' */
 /** @typedef {Record<string, any>} Session */
-/** @typedef {{ version?: string | undefined, expiresAtMs: number | null }} Result */
-/** @typedef {Result & { contents: string, user: string | undefined }} Seen */
+/** @typedef {Stored & { contents: string, expiresAtMs: number | null }} Seen */
 
 const RENEW_EVERY_MS = 60_000
-const PRIVATE = /(^|,)\s*(private|no-store)\s*(,|$)/i
-const CACHEABLE = /(^|,)\s*(public|(s-maxage|max-age)="?0*[1-9])/i
+const COOKIE_NAME = 'sessionId'
+const SHARED = /^(public$|private$|s-maxage|$)/i
+/** The headers that CDNs and proxies prefer to `Cache-Control`, such as `CDN-Cache-Control`. */
+const PREFERRED = /^(.+-cache-control|surrogate-control|edge-control|x-accel-expires)$/i
 /**
  * The plugin copies the enumerable fields of what the store has loaded, and nothing else links a
  * save to that load. This field holds an empty object, which JSON omits.
@@ -35,6 +36,12 @@ const seenBy = new WeakMap()
  * @type {WeakMap<object, Date>}
  */
 const unextended = new WeakMap()
+/**
+ * The requests that have used their session.
+ *
+ * @type {WeakSet<object>}
+ */
+const usingSession = new WeakSet()
 
 /**
  * After a save, @fastify/session always sets or clears the cookie, and either could replace the
@@ -52,11 +59,12 @@ function sessionPlugin(fastifySession, options = {}) {
   const annuletSession = async (app, { rolling = true, ...given }) => {
     if (given.store) throw new TypeError('sessionPlugin has its own store: remove `store`')
     const settings = settingsOf(rolling ? options : { ...options, renewEveryMs: 0 })
+    const name = given.cookieName || COOKIE_NAME
+    // Two plugins can have one secret, so the signature does not tie an ID to its cookie.
+    if (name !== COOKIE_NAME) settings.prefix += `${encodeURIComponent(name)}:`
     app.addHook('onClose', () => settings.connection.close())
     app.addHook('onSend', async (/** @type {any} */ request, /** @type {any} */ reply) => {
-      const caching = header(reply, 'cache-control')
-      const isPublic = CACHEABLE.test(caching) && !PRIVATE.test(caching)
-      if (!needsSave(request, isPublic ? false : rolling, settings)) return
+      if (!usingSession.has(request) || !needsSave(request, rolling, settings)) return
       try {
         await request.session.save()
       } catch (error) {
@@ -67,11 +75,26 @@ function sessionPlugin(fastifySession, options = {}) {
     })
     const own = { store: storeOf(settings), rolling: false }
     await app.register(fastifySession, { saveUninitialized: false, ...given, ...own })
+    app.addHook('onRequest', async (/** @type {any} */ request) => trackUse(request))
     app.addHook('onSend', async (/** @type {any} */ _request, /** @type {any} */ reply) =>
-      keepCookiePrivate(reply, given.cookieName ?? 'sessionId'),
+      keepCookiePrivate(reply, name),
     )
   }
   return Object.assign(annuletSession, { [Symbol.for('skip-override')]: true })
+}
+
+/** @param {{ session: unknown }} request */
+function trackUse(request) {
+  let { session } = request
+  Object.defineProperty(request, 'session', {
+    get() {
+      usingSession.add(request)
+      return session
+    },
+    set(value) {
+      session = value
+    },
+  })
 }
 
 /**
@@ -81,10 +104,12 @@ function sessionPlugin(fastifySession, options = {}) {
  * @param {string} name
  */
 function keepCookiePrivate(reply, name) {
-  const caching = header(reply, 'cache-control')
-  if (!header(reply, 'set-cookie').includes(`${name}=`) || PRIVATE.test(caching)) return
-  const kept = caching.split(/\s*,\s*/).filter((part) => !/^(public$|s-maxage|$)/i.test(part))
-  reply.header('cache-control', ['private', ...kept].join(', '))
+  if (!header(reply, 'set-cookie').includes(`${name}=`)) return
+  const parts = header(reply, 'cache-control').split(/\s*,\s*/)
+  reply.header('cache-control', ['private', ...parts.filter((one) => !SHARED.test(one))].join(', '))
+  for (const other of Object.keys(reply.getHeaders())) {
+    if (PREFERRED.test(other)) reply.removeHeader(other)
+  }
 }
 
 /** @type {(reply: any, name: string) => string} */
@@ -104,7 +129,7 @@ function settingsOf(options) {
 
 /** @param {Settings} settings */
 function storeOf(settings) {
-  const { connection, prefix, userOf } = settings
+  const { connection, prefix } = settings
   const [call, inTurn] = [caller(connection), orderedCaller(connection)]
   return {
     /** @type {(id: string, callback?: Callback) => unknown} */
@@ -114,7 +139,8 @@ function storeOf(settings) {
         if (entry === null) return null
         const data = /** @type {Session} */ (entry.json())
         const link = Object.create(LINK_PROTOTYPE)
-        seenBy.set(link, describe(data, entry, userOf))
+        const { version, expiresAtMs } = entry
+        seenBy.set(link, { version, expiresAtMs, text: entry.text(), contents: contentsOf(data) })
         // A renewal changes only the key, and the plugin would go by the stored date.
         if (data.cookie?.originalMaxAge && entry.expiresAtMs !== null) {
           data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
@@ -154,42 +180,34 @@ function storeOf(settings) {
  * @param {Settings} settings
  * @returns {(bucket: Bucket, mode: Mode) => Promise<void>}
  */
-function saving(id, session, generation, { prefix, lifetime, userOf }) {
+function saving(id, session, generation, { prefix, lifetime }) {
   const key = storedKey(prefix, id)
-  const value = json(session)
-  const data = JSON.parse(String(value))
+  const text = String(json(session))
+  const contents = contentsOf(JSON.parse(text))
   const cookie = cookieOf(session)
   const expiry = lifetime.expiry(cookie)
-  /** @param {Buffer | null} old */
-  const isOurs = (old) => {
-    if (old === null) return false
-    const stored = JSON.parse(String(old))
-    const seen = lastSeen(session)
-    const hasSameUser = seen === undefined || seen.user === JSON.stringify(userOf(stored))
-    return hasSameUser && (stored.__fastifySessionMetadata?.generation ?? id) === generation
-  }
-  /** @type {(bucket: Bucket, mode: Mode) => Promise<Partial<Result> | null>} */
+  /** @param {any} stored */
+  const isOurs = (stored) => (stored.__fastifySessionMetadata?.generation ?? id) === generation
+  /** @type {(bucket: Bucket, mode: Mode) => Promise<Partial<Seen> | null>} */
   const write = async (bucket, mode) => {
-    if (generation === undefined) return bucket.put(key, value, expiry)
+    if (generation === undefined) {
+      return { version: (await bucket.put(key, text, expiry)).version, text }
+    }
     const seen = lastSeen(session)
-    if (seen?.contents !== contentsOf(data)) {
-      return replace(key, value, seen?.version, isOurs, expiry, bucket, mode)
+    if (seen?.contents !== contents) {
+      return replace(key, text, seen ?? {}, expiry, bucket, mode, isOurs)
     }
     // Writing the old contents would undo another request's changes.
     const entry = await bucket.get(key)
-    if (entry === null || !isOurs(entry.value)) return null
-    if (!lifetime.isDue(cookie, entry.expiresAtMs)) return entry
-    // Without the touched version, which may be another user's by now.
-    return (await bucket.touch(key, expiry)) && {}
+    if (entry === null || !isOurs(entry.json())) return null
+    const { expiresAtMs } = entry
+    if (!lifetime.isDue(cookie, expiresAtMs)) return { ...seen, expiresAtMs }
+    return (await bucket.touch(key, expiry)) && { text: seen.text }
   }
   return async (bucket, mode) => {
     const result = await write(bucket, mode)
-    if (result === null) {
-      const error = new Error('the session has ended, or has another user')
-      throw Object.assign(error, { code: 'ENOENT' })
-    }
-    const { version, expiresAtMs = lifetime.expiresAtMs(cookie) } = result
-    seenBy.set(session, describe(data, { version, expiresAtMs }, userOf))
+    if (result === null) throw Object.assign(new Error('the session has ended'), { code: 'ENOENT' })
+    seenBy.set(session, { expiresAtMs: lifetime.expiresAtMs(cookie), ...result, contents })
     // The browser must keep the cookie until the next renewal sends it again.
     if ('expiresAtMs' in expiry && cookie.expires instanceof Date) {
       unextended.set(expiry.expiresAtMs, cookie.expires)
@@ -219,11 +237,6 @@ function needsSave({ session, protocol, url }, rolling, { lifetime }) {
 /** @param {Session} session */
 function lastSeen(session) {
   return seenBy.get(session) ?? seenBy.get(session[LINK])
-}
-
-/** @type {(data: Session, result: Result, userOf: Settings['userOf']) => Seen} */
-function describe(data, { version, expiresAtMs }, userOf) {
-  return { version, expiresAtMs, contents: contentsOf(data), user: JSON.stringify(userOf(data)) }
 }
 
 /** @type {(session: Session) => Cookie} */

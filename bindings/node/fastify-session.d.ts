@@ -6,7 +6,7 @@ export type { SessionStoreOptions }
 export interface SessionStore {
   get(id: string, callback: (error: any, session?: any) => void): void
   set(id: string, session: object, callback: (error?: any) => void): void
-  /** Fails with the code `ENOENT` if the session is gone, regenerated or has another user. */
+  /** Fails with the code `ENOENT` if the session is gone or regenerated. */
   compareAndSet(
     id: string,
     generation: string,
@@ -22,8 +22,8 @@ export interface SessionStore {
  * Wraps @fastify/session, whose module is the first argument, to keep its sessions in Annulet.
  * The result takes the same options except `store`, and `saveUninitialized` defaults to `false`.
  *
- * An unchanged session costs one read. A slow request neither undoes a logout nor replaces the
- * cookie of a newer login.
+ * An unchanged session costs one read, and only a request that uses it renews it. A slow request
+ * neither undoes a logout nor replaces the cookie of a newer login.
  *
  * ```js
  * await app.register(sessionPlugin(session, { bucket: 'web' }), { secret })

@@ -2,19 +2,20 @@
 'use strict'
 // What the session stores share: their options, lazy renewal, and saves that undo no logout.
 
+const { isDeepStrictEqual } = require('node:util')
+const { reconcile } = require('./changes.cjs')
 const { AnnuletError } = require('./index.cjs')
-const { Connection, asObject, prefixOf } = require('./store.cjs')
+const { Connection, asObject, prefixOf, refuseInexact } = require('./store.cjs')
 
 /** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
 /** @typedef {(error: unknown, result?: any) => void} Callback */
 /** @typedef {{ expires?: Date | string | null, originalMaxAge?: number | null }} Cookie */
 /** @typedef {ReturnType<typeof sessionSettings>} Settings */
+/** @typedef {{ version?: string | undefined, text?: string | undefined }} Seen */
 
 const DAY_MS = 86_400_000
 /** The interval between renewals is at most this fraction of a session's lifetime. */
 const INTERVAL_SHARE_MAX = 0.1
-/** The first of these that a user has identifies it. Its others can change without a login. */
-const ID_FIELDS = ['id', '_id', 'sub', 'username', 'email']
 
 /**
  * Checks a store's options.
@@ -24,12 +25,13 @@ const ID_FIELDS = ['id', '_id', 'sub', 'username', 'email']
  * @param {number} renewEveryMsDefault
  */
 function sessionSettings(adapter, options, renewEveryMsDefault) {
-  const { namespace, ttlMs = DAY_MS, userOf = usualUser, ...others } = asObject(options)
+  const { namespace, approximate, ttlMs = DAY_MS, ...others } = asObject(options)
   const { renewEveryMs = renewEveryMsDefault, ...rest } = others
-  if (typeof userOf !== 'function') throw new TypeError('userOf must be a function')
+  delete rest.userOf
   const lifetime = new Lifetime(ttlMs, renewEveryMs)
   const prefix = prefixOf(adapter, namespace)
-  return { prefix, lifetime, userOf, connection: new Connection(rest) }
+  const refusal = refuseInexact(approximate, 'a slow request can undo a logout')
+  return { prefix, lifetime, connection: new Connection(rest, refusal) }
 }
 
 /** @type {(name: string, value: unknown, least: number) => number} */
@@ -104,55 +106,57 @@ class Lifetime {
   }
 }
 
-/**
- * Who is logged in, by the fields of Passport and the usual others.
- *
- * @param {any} data
- */
-function usualUser(data) {
-  const users = [data?.passport?.user, data?.user, data?.userId, data?.user_id, data?.username]
-  return users.map((user) => {
-    // Every string has a method `sub`.
-    if (typeof user !== 'object' || user === null) return user
-    const field = ID_FIELDS.find((name) => (user[name] ?? '') !== '')
-    return field === undefined ? user : { [field]: user[field] }
-  })
-}
-
 /** Ends an update without a write. */
-class Superseded extends Error {}
+class Ended extends Error {}
 
 /**
- * Overwrites a session unless it is gone, or its user has changed. Only a strong bucket checks and
- * writes atomically.
+ * Saves a session that exists, without undoing another request's changes. Only a strong bucket
+ * checks and writes atomically.
  *
  * @param {string | Buffer} key
- * @param {ReturnType<typeof import('./given.cjs').json>} value
- * @param {string | undefined} version While this is the session's version, no read is needed.
- * @param {(old: Buffer | null) => boolean} isOurs
+ * @param {string} text The session as JSON.
+ * @param {Seen} seen As the request has last read or written it. A current version saves a read.
  * @param {ExpiryOptions} expiry
  * @param {Bucket} bucket
  * @param {Mode} mode
+ * @param {(stored: any) => boolean} isOurs Whether the key still holds the same session.
+ * @returns {Promise<Seen | null>} `null` if the session has ended.
  */
-async function replace(key, value, version, isOurs, expiry, bucket, mode) {
-  if (mode !== 'strong') {
-    const old = await bucket.get(key)
-    return isOurs(old?.value ?? null) ? bucket.put(key, value, expiry) : null
-  }
-  try {
-    if (version !== undefined) return await bucket.putIfVersion(key, value, version, expiry)
-  } catch (error) {
-    if (!(error instanceof AnnuletError && error.code === 'Conflict')) throw error
-  }
+async function replace(key, text, seen, expiry, bucket, mode, isOurs = () => true) {
+  let written = text
   /** @param {Buffer | null} old */
   const change = (old) => {
-    if (!isOurs(old)) throw new Superseded()
-    return value
+    if (old === null || !isOurs(JSON.parse(String(old)))) throw new Ended()
+    written = reconciled(seen.text ?? String(old), String(old), text)
+    return written
   }
-  return bucket.update(key, change, expiry).catch((error) => {
-    if (error instanceof Superseded) return null
+  const write = async () => {
+    if (mode !== 'strong') {
+      return bucket.put(key, change((await bucket.get(key))?.value ?? null), expiry)
+    }
+    try {
+      if (seen.version) return await bucket.putIfVersion(key, text, seen.version, expiry)
+    } catch (error) {
+      if (!(error instanceof AnnuletError && error.code === 'Conflict')) throw error
+    }
+    return bucket.update(key, change, expiry)
+  }
+  try {
+    const version = (await write())?.version
+    return written === text ? { version, text } : { text: seen.text }
+  } catch (error) {
+    if (error instanceof Ended) return null
     throw error
-  })
+  }
+}
+
+/** @type {(loaded: string, stored: string, own: string) => string} */
+function reconciled(loaded, stored, own) {
+  const [before, theirs, ours] = [loaded, stored, own].map((text) => JSON.parse(text))
+  // The cookie's date moves with every request, and the framework sends this request's.
+  const { cookie } = ours
+  const result = reconcile({ ...before, cookie }, { ...theirs, cookie }, ours)
+  return isDeepStrictEqual(result, ours) ? own : JSON.stringify(result)
 }
 
 /** @typedef {(bucket: Bucket, mode: Mode) => Promise<unknown>} Action */

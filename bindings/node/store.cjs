@@ -3,7 +3,7 @@
 // What the adapters share: their connection, the layout of their keys, and their log.
 
 const { createHash } = require('node:crypto')
-const { called, connecting, words } = require('./given.cjs')
+const { called, connecting, flag, words } = require('./given.cjs')
 const { AnnuletError, connect } = require('./index.cjs')
 
 /** @import { Bucket, Client, Mode } from './index.js' */
@@ -136,6 +136,21 @@ function refuseSiblings(mode) {
 }
 
 /**
+ * Refuses an lww bucket too, unless the option `approximate` allows it.
+ *
+ * @param {unknown} approximate
+ * @param {string} risk
+ * @returns {(mode: Mode) => string | undefined}
+ */
+function refuseInexact(approximate, risk) {
+  if (flag('approximate', approximate)) return refuseSiblings
+  const why =
+    `in which ${risk}: create a bucket with \`annulet bucket create NAME --mode strong\` and ` +
+    'pass it as `bucket`, or pass `approximate: true` with an lww bucket'
+  return (mode) => (mode === 'strong' ? undefined : why)
+}
+
+/**
  * The prefix of a namespace's keys. The namespace is escaped, so that no prefix starts with another
  * and clearing `a` leaves `a:b` alone.
  *
@@ -186,6 +201,6 @@ module.exports = {
   asObject,
   isHashed,
   prefixOf,
-  refuseSiblings,
+  refuseInexact,
   storedKey,
 }

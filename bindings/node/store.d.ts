@@ -7,7 +7,7 @@ import type { Client, ConnectOptions } from './index.js'
 export interface StoreOptions extends Omit<ConnectOptions, 'lazy' | 'signal'> {
   /** A client to share. The adapter does not close it, and takes no options of `connect`. */
   client?: Client | undefined
-  /** An `lww` or `strong` bucket. The default is the client's `defaultBucket()`. */
+  /** The default is the client's `defaultBucket()`. Sessions and limits need a `strong` one. */
   bucket?: string | undefined
   /** As in `connect`, but the default is `true`. A shared `client` keeps its own setting. */
   circuitBreaker?: boolean | undefined

@@ -180,8 +180,11 @@ test('a key is hashed only beyond the limit, in a fixed format', async () => {
 })
 
 for (const bucket of ['plain', 'strong']) {
+  const storeFor = (namespace, more) =>
+    sessionStore(session, { client, bucket, namespace, approximate: bucket === 'plain', ...more })
+
   test(`a loaded session in bucket ${bucket} is saved only until it is destroyed`, async () => {
-    const store = sessionStore(session, { client, bucket, namespace: 'logout' })
+    const store = storeFor('logout')
     await store.set('id', { step: 0 })
     const [first, second] = [await store.get('id'), await store.get('id')]
     await store.set('id', Object.assign(first, { step: 1 }))
@@ -196,7 +199,7 @@ for (const bucket of ['plain', 'strong']) {
   })
 
   test(`overlapping saves in bucket ${bucket} are stored in call order`, async () => {
-    const store = sessionStore(session, { client, bucket, namespace: 'order' })
+    const store = storeFor('order')
     const round = async (_, id) => {
       await store.set(id, { step: 0 })
       const [data, saves] = [await store.get(id), []]
@@ -210,32 +213,40 @@ for (const bucket of ['plain', 'strong']) {
     await Promise.all(Array.from({ length: 20 }, round))
   })
 
-  test(`a save in bucket ${bucket} is dropped only if the user has changed`, async () => {
+  test(`a slow save in bucket ${bucket} undoes no other request's change`, async () => {
+    // As loaded, as saved meanwhile, as the slow request has it, and the result.
     const cases = [
-      [{ passport: { user: 1 } }, { passport: {} }, false],
-      [{ user: { id: 1 } }, { user: { id: 2 } }, false],
-      [{ user: { id: 1 } }, { user: { id: 1, seen: true } }, true],
-      [{ user: { email: 'ada@example.net' } }, { user: { email: 'bob@example.net' } }, false],
-      [{ user: { sub: 'ada' } }, { user: { sub: 'ada', seen: true } }, true],
-      [{ passport: { user: { sub: 'ada' } } }, { passport: { user: { sub: 'bob' } } }, false],
-      [{ user: { id: null, sub: '', name: 'ada' } }, { user: { id: null, sub: '' } }, false],
-      [{ user: { username: 'ada', email: 'a' } }, { user: { username: 'eve', email: 'a' } }, false],
-      [{ user: { id: 0, email: 'old' } }, { user: { id: 0, email: 'new' } }, true],
-      [{ userId: ['shop', 1] }, { userId: ['shop', 2] }, false],
-      [{ user: { name: 'ada' } }, { user: { name: 'ada' }, seen: true }, true],
-      [{ username: 'ada' }, { username: 'bob' }, false],
-      [{ account: 1 }, {}, false, (data) => data.account],
+      [{ a: 1 }, {}, { a: 1, b: 1 }, {}],
+      [{ a: 1 }, { a: null }, { a: 2 }, { a: null }],
+      [{ a: 1 }, { a: 2 }, { a: 3, b: 1 }, { a: 3, b: 1 }],
+      [{ a: 1 }, { a: 1, b: 1 }, { a: 1, c: 1 }, { a: 1, b: 1, c: 1 }],
+      [{ a: {} }, { a: { user: 1 } }, { a: {}, b: 1 }, { a: { user: 1 } }],
+      [{ a: { user: 1 }, b: 1 }, { a: { user: 1 }, b: 2 }, { a: {}, b: 1 }, { a: {}, b: 2 }],
+      [{ a: 1, b: 1 }, { a: 1, b: 2, valueOf: 1 }, { b: 1 }, { b: 2, valueOf: 1 }],
+      [{ cookie: { n: 1 } }, { cookie: { n: 2 } }, { cookie: { n: 1 }, a: 1 }, null],
     ]
-    for (const [loaded, meanwhile, isSaved, userOf] of cases) {
-      const store = sessionStore(session, { client, bucket, namespace: 'users', userOf })
+    const store = storeFor('changes', { userOf: (data) => data.account })
+    for (const [loaded, meanwhile, own, result] of cases) {
       await store.set('id', loaded)
       const slow = await store.get('id')
       await store.set('id', meanwhile)
-      for (const step of [1, 2]) await store.set('id', Object.assign(slow, { step }))
-      assert.deepEqual(await store.get('id'), isSaved ? slow : meanwhile)
+      for (const name of Object.keys(slow)) delete slow[name]
+      await store.set('id', Object.assign(slow, own))
+      await store.set('id', slow)
+      assert.deepEqual(await store.get('id'), result ?? own)
     }
   })
 }
+
+test('sessions in an lww bucket are refused unless they may be approximate', async () => {
+  const fix = /`plain` has mode lww.*logout.*--mode strong.*`approximate: true`/
+  await assert.rejects(sessionStore(session, { client, bucket: 'plain' }).set('id', {}), fix)
+})
+
+test("the Express store refuses Fastify's sessions", async () => {
+  const store = sessionStore(session, { client, bucket: 'strong' })
+  await assert.rejects(store.set('id', { encryptedSessionId: 'id' }), /annulet\/fastify-session/)
+})
 
 test('a logout in a strong bucket wins over a concurrent save', async () => {
   const store = sessionStore(session, { client, bucket: 'strong', namespace: 'concurrent' })
@@ -248,12 +259,12 @@ test('a logout in a strong bucket wins over a concurrent save', async () => {
 })
 
 test('saving a renewed session keeps the renewed expiry', async () => {
-  const store = sessionStore(session, { client, bucket: 'plain', namespace: 'renewed' })
+  const store = sessionStore(session, { client, bucket: 'strong', namespace: 'renewed' })
   const [soon, later] = [600_000, 1_200_000].map((ms) => new Date(Date.now() + ms))
   await store.set('id', { cookie: { expires: soon } })
   await store.touch('id', { cookie: { expires: later } })
   await store.set('id', await store.get('id'))
-  assert.equal((await client.bucket('plain').get('session:renewed:id')).expiresAtMs, +later)
+  assert.equal((await client.bucket('strong').get('session:renewed:id')).expiresAtMs, +later)
 })
 
 test('ignoreErrors hides only outages, and logs them sparingly and without keys', async (t) => {

@@ -41,7 +41,7 @@ function site(t, middleware) {
 }
 
 async function sessionSite(t, options, cookie, routes = []) {
-  const store = sessionStore(session, { client, ...options })
+  const store = sessionStore(session, { client, approximate: true, ...options })
   const settings = { store, cookie, secret: 'secret', resave: false, saveUninitialized: false }
   const call = (name) => promisify(store[name])()
   return { base: await site(t, [session(settings), routes]), call }
@@ -194,7 +194,8 @@ test('a skipped request is taken off the count', async (t) => {
   const base = await limitedSite(t, { namespace: 'skip' }, { limit: 1, skipFailedRequests: true })
   const visit = visitor()
   assert.equal((await visit(`${base}/fail`))[0], 400)
-  const count = async () => (await client.bucket('web').get('rate-limit:skip:127.0.0.1')).text()
+  const key = `rate-limit:skip:1/${HOUR_MS}/127.0.0.1`
+  const count = async () => (await client.bucket('web').get(key)).text()
   await waitFor('the decrement', async () => (await count()) === '0')
   assert.equal((await visit(base))[0], 200)
 })
@@ -276,12 +277,26 @@ test("the manual's adapter examples run", async () => {
   }
 })
 
-test('refunds of requests that were refused without a write admit no further one', async () => {
-  const store = new RateLimitStore({ client, bucket: 'strong', namespace: 'flood' })
-  store.init({ windowMs: HOUR_MS, limit: 2 })
-  for (let count = 0; count < 10; count += 1) await store.increment('k')
-  for (let count = 0; count < 8; count += 1) await store.decrement('k')
-  assert.equal((await store.get('k')).totalHits, 2)
-  await store.decrement('k')
-  assert.equal((await store.increment('k')).totalHits, 2)
+test('limiters with different windows or limits share no count', async (t) => {
+  for (const settings of [{ limit: 2 }, { limit: 1 }, { limit: 1, windowMs: 2 * HOUR_MS }]) {
+    const base = await limitedSite(t, { namespace: 'different' }, settings)
+    assert.equal((await visitor()(base))[0], 200)
+  }
+})
+
+test('a store that two different limiters use fails their requests', async (t) => {
+  const store = new RateLimitStore({ client, bucket: 'web' })
+  const limiters = [1, 2].map((limit) => rateLimit({ store, limit, validate: false }))
+  const [status, text] = await visitor()(await site(t, limiters))
+  assert.deepEqual([status, text.includes('its own RateLimitStore')], [500, true])
+})
+
+// express-slow-down passes a limit of 0, and computes its delay from the count.
+test('the count is exact above the limit, across instances', async () => {
+  const options = { client, bucket: 'strong', namespace: 'above' }
+  const stores = [new RateLimitStore(options), new RateLimitStore(options)]
+  for (const store of stores) store.init({ windowMs: HOUR_MS, limit: 0 })
+  for (let count = 1; count <= 10; count += 1) {
+    assert.equal((await stores[count % 2].increment('k')).totalHits, count)
+  }
 })

@@ -112,15 +112,10 @@ test('a count can be read and refunded, but not below zero', async (t) => {
   assert.deepEqual((await app.inject('/steps')).json(), [5, 4, 4, 5, 5, 4, 3])
 })
 
-test('a flood causes few writes, and sees a reset by another process', async (t) => {
-  const [app, began] = [await limited(t), performance.now()]
-  const status = async () => (await app.inject('/')).statusCode
-  for (let count = 0; count < 50; count += 1) assert.equal(await status(), count ? 429 : 200)
-  const prefix = `rate-limit:${encodeURIComponent(t.name)}:`
-  const { value: entry } = await bucket.scanEntries({ prefix }).next()
-  assert.ok(Number(entry.text()) <= 3 + (performance.now() - began) / 1000)
-  await bucket.delete(entry.key)
-  while ((await status()) !== 200) assert.ok(performance.now() < began + 60_000)
+test('plugins with different windows or limits share no count', async (t) => {
+  for (const settings of [{ max: 2 }, { max: 1 }, { max: 1, timeWindow: 2 * HOUR_MS }]) {
+    assert.equal((await (await limited(t, settings)).inject('/')).statusCode, 200)
+  }
 })
 
 test('an outage fails a limited request, unless it may be skipped', async (t) => {

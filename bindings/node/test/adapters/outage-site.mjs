@@ -9,7 +9,7 @@ import { express, rateLimit, session } from './frameworks.mjs'
 const [limit, timeoutMs] = process.argv.slice(2).map(Number)
 const cache = new Keyv(new KeyvStore({ timeoutMs, ignoreErrors: true, logger: { warn() {} } }))
 const sessions = session({
-  store: sessionStore(session, { timeoutMs }),
+  store: sessionStore(session, { bucket: 'web', timeoutMs }),
   secret: 'secret',
   resave: false,
   saveUninitialized: false,

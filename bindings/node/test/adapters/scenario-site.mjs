@@ -5,13 +5,20 @@ import { connect } from 'node:net'
 import { promisify } from 'node:util'
 
 const [framework, url, lifetime, interval] = process.argv.slice(2)
-const options = { url, renewEveryMs: interval * 1000 }
-const settings = { secret: 's'.repeat(32), cookie: { maxAge: lifetime * 1000, secure: false } }
+const { COOKIE, APPROXIMATE } = process.env
+const options = { url, renewEveryMs: interval * 1000, approximate: APPROXIMATE !== undefined }
+const settings = {
+  // A store that is not told the cookie's name relies on the signature.
+  secret: (framework === 'fastify' ? 's' : (COOKIE ?? 's')).repeat(32),
+  cookie: { maxAge: lifetime * 1000, secure: false },
+  [framework === 'express' ? 'name' : 'cookieName']: COOKIE,
+}
 const call = (request, method) => promisify(request.session[method]).call(request.session)
 
 async function run(request) {
   for (const [step, argument] of JSON.parse(request.query.steps)) {
     if (step === 'set') Object.assign(request.session, argument)
+    else if (step === 'remove') delete request.session[argument]
     else if (step === 'logout') await call(request, 'destroy')
     else if (step === 'wait') await once(connect(argument, '127.0.0.1').resume(), 'close')
     else {
@@ -19,7 +26,8 @@ async function run(request) {
       request.session.user = argument
     }
   }
-  return { user: request.session?.user, cart: request.session?.cart }
+  const { user, cart, account, seen } = request.session ?? {}
+  return { user, cart, account, seen }
 }
 
 async function expressSite() {
@@ -31,7 +39,7 @@ async function expressSite() {
   app.get('/', async (request, response) => {
     const result = await run(request)
     // Otherwise the save comes after the status, which then cannot show its failure.
-    if (request.query.steps.includes('"set"')) await call(request, 'save')
+    if (/"(set|remove)"/.test(request.query.steps)) await call(request, 'save')
     response.json(result)
   })
   const server = app.listen(0, '127.0.0.1')
@@ -52,8 +60,11 @@ async function fastifySite() {
       const store = sessionStore(options)
       pages.register(session, { ...settings, store, saveUninitialized: false })
     }
+    pages.get('/asset', async () => ({}))
     pages.get('/', (request, reply) => {
-      if (request.query.cache) reply.header('cache-control', request.query.cache)
+      for (const name of ['cache-control', 'cdn-cache-control', 'surrogate-control']) {
+        if (request.query.cache) reply.header(name, request.query.cache)
+      }
       return run(request)
     })
   })

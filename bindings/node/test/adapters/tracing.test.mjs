@@ -106,7 +106,7 @@ test('a scan has one span, however its loop ends', async () => {
 })
 
 test("a store's calls are children of their own request's span", async () => {
-  const store = sessionStore(session, { client, bucket: 'plain' })
+  const store = sessionStore(session, { client, bucket: 'strong' })
   const request = () =>
     trace.getTracer('site').startActiveSpan('request', async (span) => {
       await promisify((done) => store.get('a', () => store.get('b', done)))()
@@ -114,7 +114,7 @@ test("a store's calls are children of their own request's span", async () => {
     })
   exporter.reset()
   const requests = await Promise.all([request(), request()])
-  const gets = exporter.getFinishedSpans().filter(({ name }) => name === 'get plain')
+  const gets = exporter.getFinishedSpans().filter(({ name }) => name === 'get strong')
   const parents = gets.map((span) => span.parentSpanContext.spanId)
   assert.deepEqual(parents.sort(), [...requests, ...requests].sort())
 })
