@@ -2,10 +2,13 @@
 //!
 //! This module needs the Cargo feature `tower-sessions`.
 
+mod changes;
+
 use crate::{Bucket, Committed, Entry, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
-use serde_json::Value;
+use changes::{Fields, reconcile};
+use serde_json::json;
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::OwnedMutexGuard;
@@ -14,22 +17,21 @@ use tower_sessions_core::session_store::{self, SessionStore};
 
 /// Keeps each session as JSON under `session:ID`, with a TTL up to its expiry date.
 ///
-/// The bucket must have mode `lww` or `strong`. Only a strong bucket detects a collision of two
-/// session ids, which are random 128-bit numbers.
+/// The bucket must have mode `strong`, unless [`Store::with_approximate`] allows `lww`. Log in with
+/// `Session::cycle_id`.
 ///
-/// `save` does not recreate a session that this store has loaded, created or deleted, so a slow
-/// request does not undo `Session::flush` or `Session::cycle_id`. That is exact in a strong bucket.
-/// In an `lww` bucket, `save` reads before it writes, and a logout between the two can still be
-/// undone. The store remembers at least its 50,000 most recent sessions for this. It applies the
-/// saves of one session in call order.
+/// A slow request undoes no logout. `save` does not recreate a session that this store has loaded,
+/// created or deleted. If it would restore a field that another request has removed or replaced,
+/// only its own removals are stored. The saves of one session are applied in call order.
 ///
-/// Without [`Store::with_user_field`], the store cannot know a session's user. A slow request can
-/// then undo a login or logout that keeps the session's id.
+/// A loaded record has the field `annulet.loaded` for that purpose. Do not wrap this store in a
+/// `CachingSessionStore`, which would give one request's copy of that field to others.
 #[derive(Clone, Debug)]
 pub struct Store {
     bucket: Bucket,
     seen: Arc<Mutex<Seen>>,
-    user_field: Option<Arc<str>>,
+    cookie_name: Arc<str>,
+    is_approximate: bool,
 }
 
 /// The ids of recently loaded, created or deleted sessions, in two generations, and the queues of
@@ -38,9 +40,13 @@ pub struct Store {
 struct Seen([HashSet<Id>; 2], HashMap<Id, Arc<tokio::sync::Mutex<()>>>);
 
 const GENERATION_MAX: usize = 50_000;
-/// The field in which a loaded record carries its user to `save`, which is given nothing else that
-/// identifies the request. It is never stored.
-const LOADED_USER: &str = "annulet.loaded_user";
+/// The field in which a record carries a random name of its request, and the fields that it was
+/// loaded with, to `save`. It is never stored.
+const LOADED: &str = "annulet.loaded";
+/// The stored field that names the request whose own fields are stored. It is never loaded.
+const WRITER: &str = "annulet.writer";
+/// The default of tower-sessions.
+const COOKIE_NAME: &str = "id";
 
 impl Seen {
     fn insert(&mut self, id: Id) {
@@ -70,24 +76,39 @@ impl Store {
     /// # async fn main() -> annulet::Result<()> {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
+    /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
     /// # Ok(()) }
     /// ```
     pub fn new(bucket: Bucket) -> Self {
         let store = Self {
             bucket: bucket.uncached(),
             seen: Arc::default(),
-            user_field: None,
+            cookie_name: COOKIE_NAME.into(),
+            is_approximate: false,
         };
         store.with_circuit_breaker(true)
     }
 
-    /// Names the session field that holds the user. Saving a loaded session then does nothing if
-    /// another request has changed or removed that field, whose whole value is compared. A save
-    /// that removes the user that it loaded is always applied.
+    /// Gives the store the name that `SessionManagerLayer::with_name` has, which tower-sessions
+    /// does not pass on. A session is then valid only under that name.
     ///
-    /// Loaded records get the field `annulet.loaded_user`, which is not stored. Do not wrap this
-    /// store in a `CachingSessionStore`: that would keep the field, and later saves would be lost.
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
+    /// let store = store.with_cookie_name("admin");
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_cookie_name(mut self, name: &str) -> Self {
+        self.cookie_name = name.into();
+        self
+    }
+
+    /// Allows an `lww` bucket. A save then reads before it writes, and undoes a logout between the
+    /// two.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -95,13 +116,21 @@ impl Store {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
-    /// let store = store.with_user_field("user_id");
+    /// let store = store.with_approximate(true);
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn with_user_field(self, field: &str) -> Self {
-        let user_field = Some(field.into());
-        Self { user_field, ..self }
+    pub fn with_approximate(mut self, allowed: bool) -> Self {
+        self.is_approximate = allowed;
+        self
+    }
+
+    /// Has no effect, because every field is protected.
+    #[doc(hidden)]
+    #[deprecated(since = "0.8.0", note = "remove the call: every field is protected")]
+    #[must_use]
+    pub fn with_user_field(self, _field: &str) -> Self {
+        self
     }
 
     /// Turns the [circuit breaker](crate::Client::with_circuit_breaker) on or off for this store.
@@ -111,7 +140,7 @@ impl Store {
     /// # async fn main() -> annulet::Result<()> {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
+    /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
     /// let store = store.with_circuit_breaker(false);
     /// # Ok(()) }
     /// ```
@@ -137,63 +166,53 @@ impl Store {
         queue.lock_owned().await
     }
 
-    /// The user of a session, or null.
-    fn user<'a>(&self, record: &'a Record) -> &'a Value {
-        let field = self.user_field.as_deref();
-        let user = field.and_then(|field| record.data.get(field));
-        user.unwrap_or(&Value::Null)
+    fn key(&self, id: Id) -> String {
+        match &*self.cookie_name {
+            COOKIE_NAME => format!("session:{id}"),
+            name => format!("session:{id}.{name}"),
+        }
     }
 
-    /// Whether a loaded record may replace the stored one.
-    fn may_replace(&self, record: &Record, stored: Option<Entry>) -> bool {
-        let (Some(stored), Some(loaded)) = (&stored, record.data.get(LOADED_USER)) else {
-            return stored.is_some();
-        };
-        let user = self.user(record);
-        let is_logout = user.is_null() && !loaded.is_null();
-        // A request that logs in can save twice, and then finds its new user.
-        let is_ours = |stored: Record| [loaded, user].contains(&self.user(&stored));
-        is_logout || stored.json().is_ok_and(is_ours)
-    }
-
-    /// Writes a session unless it has been deleted or has another user. `Conflict` if it is new,
-    /// the bucket is strong, and the id is taken.
+    /// Writes a session unless it has been deleted. `Conflict` if it is new, the bucket is strong,
+    /// and the id is taken.
     async fn write(&self, record: &Record, is_new: bool) -> crate::Result<()> {
         let at_ms = record.expiry_date.unix_timestamp_nanos() / 1_000_000;
         let options = WriteOptions {
             ttl: Ttl::Until(u64::try_from(at_ms).unwrap_or(0)),
             ..WriteOptions::default()
         };
-        let key = key(&record.id);
-        let mut stored = record.clone();
-        let is_loaded = stored.data.remove(LOADED_USER).is_some();
-        let value = serde_json::to_vec(&stored)
-            .map(Bytes::from)
-            .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        let key = self.key(record.id);
         let bucket = &self.bucket;
+        let is_loaded = record.data.contains_key(LOADED);
         let must_exist = !is_new && (is_loaded || self.seen().contains(&record.id));
-        match bucket.mode().await? {
-            Mode::Siblings => {
-                let why = "a siblings bucket would keep every version of a session: use a bucket \
-                           of mode lww or strong";
-                return Err(Error::new(ErrorKind::InvalidInput, why));
-            }
-            Mode::Strong if is_new => {
+        let mode = bucket.mode().await?;
+        if mode != Mode::Strong && !(mode == Mode::Lww && self.is_approximate) {
+            let why = format!(
+                "cannot save a session in bucket `{}`, whose mode {mode} lets a slow request undo \
+                 a logout: run `annulet bucket create NAME --mode strong` and use that bucket, or \
+                 accept the risk in an lww bucket with `with_approximate(true)`",
+                bucket.name()
+            );
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        if !must_exist {
+            let value = encode(record, None)?;
+            if is_new && mode == Mode::Strong {
                 bucket.put_if_absent_with(key, value, &options).await?;
+            } else {
+                bucket.put_with(key, value, &options).await?;
             }
-            Mode::Strong if must_exist => {
-                let mut update = bucket.begin_update(key, &options).await?;
-                while self.may_replace(record, update.value().await?) {
-                    if let Committed::Done(_) = update.commit(Some(value.clone())).await? {
-                        break;
-                    }
+        } else if mode == Mode::Strong {
+            let mut update = bucket.begin_update(key, &options).await?;
+            while let Some(stored) = update.value().await? {
+                let value = encode(record, Some(&stored))?;
+                if let Committed::Done(_) = update.commit(Some(value)).await? {
+                    break;
                 }
             }
-            Mode::Strong | Mode::Lww => {
-                if !must_exist || self.may_replace(record, bucket.get(&key).await?) {
-                    bucket.put_with(key, value, &options).await?;
-                }
-            }
+        } else if let Some(stored) = bucket.get(&key).await? {
+            let value = encode(record, Some(&stored))?;
+            bucket.put_with(key, value, &options).await?;
         }
         Ok(())
     }
@@ -202,7 +221,7 @@ impl Store {
 #[async_trait]
 impl SessionStore for Store {
     async fn create(&self, record: &mut Record) -> session_store::Result<()> {
-        record.data.remove(LOADED_USER);
+        mark_loaded(record);
         // `Session::flush` keeps the record's id, which a slow request may still save to.
         if self.seen().contains(&record.id) {
             record.id = Id::default();
@@ -225,15 +244,14 @@ impl SessionStore for Store {
     }
 
     async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
-        let entry = self.bucket.get(key(id)).await.map_err(backend)?;
+        let entry = self.bucket.get(self.key(*id)).await.map_err(backend)?;
         if entry.is_some() {
             self.seen().insert(*id);
         }
         let record = entry.map(|entry| entry.json::<Record>()).transpose();
         let mut record = record.map_err(|error| session_store::Error::Decode(error.to_string()))?;
-        if let Some(record) = record.as_mut().filter(|_| self.user_field.is_some()) {
-            let user = self.user(record).clone();
-            record.data.insert(LOADED_USER.into(), user);
+        if let Some(record) = &mut record {
+            mark_loaded(record);
         }
         Ok(record)
     }
@@ -241,12 +259,38 @@ impl SessionStore for Store {
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
         let _turn = self.turn(*id).await;
         self.seen().insert(*id);
-        self.bucket.delete(key(id)).await.map(drop).map_err(backend)
+        let deleted = self.bucket.delete(self.key(*id)).await;
+        deleted.map(drop).map_err(backend)
     }
 }
 
-fn key(id: &Id) -> String {
-    format!("session:{id}")
+fn mark_loaded(record: &mut Record) {
+    let data = &mut record.data;
+    data.retain(|name, _| name != LOADED && name != WRITER);
+    let loaded = json!({ "request": Id::default().to_string(), "fields": data });
+    data.insert(LOADED.into(), loaded);
+}
+
+/// The value that a record is stored as, in place of `stored`.
+fn encode(record: &Record, stored: Option<&Entry>) -> crate::Result<Bytes> {
+    let mut own: Fields = record.data.clone().into_iter().collect();
+    // `Session::clear` removes the field, and such a record restores nothing.
+    let loaded = own.remove(LOADED).unwrap_or_default();
+    let mut fields = own.clone();
+    if let (Some(stored), Some(original)) = (stored, loaded["fields"].as_object()) {
+        let mut stored: Fields = stored.json::<Record>()?.data.into_iter().collect();
+        // A request that saves twice must not take its first save for another request's.
+        if stored.remove(WRITER).as_ref() != Some(&loaded["request"]) {
+            fields = reconcile(original, &stored, &own);
+        }
+    }
+    if fields == own {
+        fields.insert(WRITER.into(), loaded["request"].clone());
+    }
+    let data = fields.into_iter().collect();
+    serde_json::to_vec(&Record { data, ..*record })
+        .map(Bytes::from)
+        .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))
 }
 
 fn backend(error: Error) -> session_store::Error {

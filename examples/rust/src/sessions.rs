@@ -3,7 +3,7 @@
 //! ```sh
 //! annulet dev &
 //! annulet bucket create web --mode strong --grace 10m
-//! cargo run -p annulet-examples -- 8080 web
+//! cargo run -p annulet-examples -- 8080
 //! curl -c jar -d name=Ada http://127.0.0.1:8080/login
 //! curl -b jar http://127.0.0.1:8080/
 //! ```
@@ -59,10 +59,10 @@ fn unavailable(error: session::Error) -> (StatusCode, &'static str) {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let port: u16 = arguments.next().map_or(Ok(8080), |port| port.parse())?;
-    let bucket = arguments.next().unwrap_or_else(|| "default".into());
+    let bucket = arguments.next().unwrap_or_else(|| "web".into());
     // The settings come from ANNULET_URL, ANNULET_PROFILE or `.annulet/profile.toml`.
     let client = ConnectOptions::default().connect().await?;
-    let store = Store::new(client.bucket(bucket)).with_user_field("name");
+    let store = Store::new(client.bucket(bucket));
     let sessions = SessionManagerLayer::new(store)
         .with_expiry(Expiry::OnInactivity(Duration::minutes(30)))
         .with_always_save(true)

@@ -18,25 +18,23 @@ async fn sessions(bucket: &Bucket) -> Vec<ScanEntry> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_survives_an_app_restart_and_a_node_crash_until_logout() {
     let mut cluster = Cluster::start(3).await;
-    for name in ["default", "strong"] {
-        let mut visitor = Visitor::default();
-        let first = App::start(&cluster, name).await;
-        assert_eq!(visitor.get(&first).await, "401 who are you?");
-        let login = visitor.post(&first, "/login", "name=Ada+L%C3%B6w").await;
-        assert_eq!(login, "200 welcome");
-        assert_eq!(visitor.get(&first).await, "200 hello Ada Löw");
-        assert_eq!(Visitor::default().get(&first).await, "401 who are you?");
-        first.stop().await;
+    let mut visitor = Visitor::default();
+    let first = App::start(&cluster, "strong").await;
+    assert_eq!(visitor.get(&first).await, "401 who are you?");
+    let login = visitor.post(&first, "/login", "name=Ada+L%C3%B6w").await;
+    assert_eq!(login, "200 welcome");
+    assert_eq!(visitor.get(&first).await, "200 hello Ada Löw");
+    assert_eq!(Visitor::default().get(&first).await, "401 who are you?");
+    first.stop().await;
 
-        cluster.kill(0);
-        let second = App::start(&cluster, name).await;
-        assert_eq!(visitor.get(&second).await, "200 hello Ada Löw");
-        cluster.restart(0).await;
-        let mut stolen = visitor.clone();
-        assert_eq!(visitor.post(&second, "/logout", "").await, "200 goodbye");
-        assert_eq!(stolen.get(&second).await, "401 who are you?");
-        second.stop().await;
-    }
+    cluster.kill(0);
+    let second = App::start(&cluster, "strong").await;
+    assert_eq!(visitor.get(&second).await, "200 hello Ada Löw");
+    cluster.restart(0).await;
+    let mut stolen = visitor.clone();
+    assert_eq!(visitor.post(&second, "/logout", "").await, "200 goodbye");
+    assert_eq!(stolen.get(&second).await, "401 who are you?");
+    second.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,7 +66,7 @@ async fn saving_a_loaded_session_does_not_undo_a_logout() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     for name in ["default", "strong"] {
-        let store = Arc::new(Store::new(client.bucket(name)));
+        let store = Arc::new(Store::new(client.bucket(name)).with_approximate(true));
         let login = Session::new(None, Arc::clone(&store), None);
         login.insert("name", "Ada").await.unwrap();
         login.save().await.unwrap();
@@ -78,7 +76,8 @@ async fn saving_a_loaded_session_does_not_undo_a_logout() {
         slow.insert("theme", "dark").await.unwrap();
         slow.save().await.unwrap();
         let saved = store.load(&id).await.unwrap().unwrap();
-        assert_eq!(saved.data.len(), 2, "{name}");
+        assert_eq!(saved.data["name"], "Ada", "{name}");
+        assert_eq!(saved.data["theme"], "dark", "{name}");
 
         login.flush().await.unwrap();
         slow.save().await.unwrap();

@@ -17,7 +17,7 @@ async fn overlapping_saves_are_stored_in_call_order_and_do_not_undo_a_delete() {
         let name = format!("sessions-{mode}");
         let options = BucketOptions::new(mode);
         client.create_bucket(&name, &options).await.unwrap();
-        let store = Store::new(client.bucket(&name));
+        let store = Store::new(client.bucket(&name)).with_approximate(true);
         let session = Session::new(None, Arc::new(store.clone()), None);
         session.save().await.unwrap();
         let id = session.id().unwrap();
@@ -45,10 +45,20 @@ async fn a_slow_save_does_not_log_the_previous_user_in() {
         let name = format!("sessions-{mode}");
         let options = BucketOptions::new(mode);
         client.create_bucket(&name, &options).await.unwrap();
-        let store = Store::new(client.bucket(&name));
+        let store = Store::new(client.bucket(&name)).with_approximate(true);
         check_login_after_flush(&store).await;
-        check_changes_of_the_user(&store.clone().with_user_field("user"), &store).await;
+        check_changes_of_the_user(&store).await;
+        check_two_saves_of_one_request(&store).await;
     }
+}
+
+#[tokio::test]
+async fn an_lww_bucket_is_refused_with_the_command_for_a_strong_one() {
+    let cluster = Cluster::start(1).await;
+    let store = Store::new(cluster.client().await.bucket("default"));
+    let saved = Session::new(None, Arc::new(store), None).save().await;
+    let message = saved.unwrap_err().to_string();
+    assert!(message.contains("--mode strong"), "{message}");
 }
 
 async fn check_login_after_flush(store: &Store) {
@@ -62,31 +72,34 @@ async fn check_login_after_flush(store: &Store) {
     assert_eq!(store.load(&slow.id().unwrap()).await.unwrap(), None);
 }
 
-/// `plain` has no user field, so it loads a record as it is stored.
-async fn check_changes_of_the_user(store: &Store, plain: &Store) {
+async fn check_two_saves_of_one_request(store: &Store) {
+    let (request, later) = two_requests(store, &Value::Null).await;
+    set_user(&request, &json!("ada")).await;
+    set_user(&request, &Value::Null).await;
+    assert_eq!(later.get_value("user").await.unwrap(), None);
+}
+
+async fn check_changes_of_the_user(store: &Store) {
     let [ada, bob, eve] = ["ada", "bob", "eve"].map(|name| json!({ "sub": name }));
     let nobody = Value::Null;
-    for (loaded, meanwhile, saved, is_applied) in [
-        (&ada, &bob, &ada, false),
-        (&ada, &nobody, &ada, false),
-        (&ada, &bob, &eve, false),
-        (&nobody, &bob, &nobody, false),
-        (&ada, &ada, &ada, true),
-        (&ada, &ada, &bob, true),
-        (&nobody, &nobody, &ada, true),
-        (&ada, &bob, &nobody, true),
+    for (loaded, meanwhile, saved, user, step) in [
+        (&ada, &bob, &ada, &bob, 0),
+        (&ada, &nobody, &ada, &nobody, 0),
+        (&ada, &nobody, &eve, &nobody, 0),
+        (&ada, &bob, &eve, &eve, 2),
+        (&nobody, &bob, &nobody, &bob, 2),
+        (&ada, &ada, &ada, &ada, 2),
+        (&ada, &ada, &bob, &bob, 2),
+        (&nobody, &nobody, &ada, &ada, 2),
+        (&ada, &bob, &nobody, &nobody, 2),
     ] {
         let (slow, other) = two_requests(store, loaded).await;
         set_user(&other, meanwhile).await;
         set_user(&slow, saved).await;
         slow.insert("step", 2).await.unwrap();
         slow.save().await.unwrap();
-        let stored = plain.load(&slow.id().unwrap()).await.unwrap().unwrap();
-        let (user, step) = if is_applied {
-            (saved, 2)
-        } else {
-            (meanwhile, 0)
-        };
+        let mut stored = store.load(&slow.id().unwrap()).await.unwrap().unwrap();
+        stored.data.remove("annulet.loaded");
         let mut expected = HashMap::from([("step".to_owned(), json!(step))]);
         expected.extend((!user.is_null()).then(|| ("user".to_owned(), user.clone())));
         assert_eq!(stored.data, expected, "{loaded}, {meanwhile}, {saved}");
