@@ -40,11 +40,12 @@ def site(framework, cluster, tmp_path_factory):
         program = [Build.current().binary.with_name("annulet-session-site")]
 
     @cache
-    def start(name="first", *, lifetime=LIFETIME, interval=600, timeout_ms=30_000):
-        url = f"annulet:///web?timeout_ms={timeout_ms}"
+    def start(name="first", *, lifetime=LIFETIME, interval=600, timeout_ms=30_000, **variables):
+        url = f"annulet:///{variables.pop('bucket', 'web')}?timeout_ms={timeout_ms}"
         command = [str(word) for word in (*program, framework, url, lifetime, interval)]
         log = tmp_path_factory.mktemp(framework) / name
-        process = stack.enter_context(running(command, log, Build.current().env(cluster.profile)))
+        env = Build.current().env(cluster.profile) | variables
+        process = stack.enter_context(running(command, log, env))
         return await_output(process, log, "port")[0]["port"]
 
     with ExitStack() as stack:

@@ -27,6 +27,10 @@ async fn run(session: Session, steps: &str) -> Result<String, Failure> {
                 session.cycle_id().await?;
                 session.insert("user", argument).await?;
             }
+            "remove" => {
+                let field = argument.as_str().ok_or("not a field")?;
+                session.remove_value(field).await?;
+            }
             "logout" => session.flush().await?,
             _ => {
                 let gate = TcpStream::connect(format!("127.0.0.1:{argument}")).await?;
@@ -35,7 +39,7 @@ async fn run(session: Session, steps: &str) -> Result<String, Failure> {
         }
     }
     let mut shown = Map::new();
-    for field in ["user", "cart"] {
+    for field in ["user", "cart", "account", "seen"] {
         let value = session.get_value(field).await?;
         shown.extend(value.map(|value| (field.into(), value)));
     }
@@ -57,12 +61,22 @@ async fn main() -> Result<(), Failure> {
         url: Some(arguments[2].clone()),
         ..ConnectOptions::default()
     };
-    let store = Store::new(options.connect().await?.bucket("web")).with_user_field("user");
+    let client = options.connect().await?;
+    let mut store = Store::new(client.bucket(client.default_bucket()))
+        .with_approximate(std::env::var_os("APPROXIMATE").is_some());
+    let cookie = std::env::var("COOKIE").ok();
+    if let Some(name) = &cookie {
+        store = store.with_cookie_name(name);
+    }
     let expiry = Expiry::OnInactivity(Duration::seconds(arguments[3].parse()?));
+    let mut sessions = SessionManagerLayer::new(store).with_expiry(expiry);
+    if let Some(name) = cookie {
+        sessions = sessions.with_name(name);
+    }
     let app = Router::new()
         .route("/", get(page))
         .route("/about", get(async || "{}"))
-        .layer(SessionManagerLayer::new(store).with_expiry(expiry));
+        .layer(sessions);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     println!("{}", json!({"port": listener.local_addr()?.port()}));
     Ok(axum::serve(listener, app).await?)

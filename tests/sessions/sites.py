@@ -1,18 +1,22 @@
 """The site of the scenarios in each Python framework: sites.py FRAMEWORK URL LIFETIME INTERVAL.
 
 `/?steps=JSON` runs steps on the session and returns it, and `/about` does not use it.
-With `&cache=TEXT`, the response has that `Cache-Control`.
+With `&cache=TEXT`, the response has that text in `Cache-Control` and in the headers of CDNs.
+The variable COOKIE names the cookie, and APPROXIMATE allows an lww bucket.
 `bindings/node/test/adapters/scenario-site.mjs` is the same site for Node.
 """
 
 import asyncio
 import json
+import os
 import socket
 import sys
 
 FRAMEWORK, URL = sys.argv[1:3]
 LIFETIME, INTERVAL = map(float, sys.argv[3:])
-FIELDS = ("user", "cart")
+FIELDS = ("user", "cart", "account", "seen")
+COOKIE = os.environ.get("COOKIE")
+OPTIONS = {"approximate": True} if "APPROXIMATE" in os.environ else {}
 
 
 def run(session, steps, renew_id, end):
@@ -23,6 +27,8 @@ def run(session, steps, renew_id, end):
         elif step == "login":
             session["user"] = argument
             renew_id()
+        elif step == "remove":
+            del session[argument]
         elif step == "replace":
             end(argument)
         elif step == "logout":
@@ -34,7 +40,8 @@ def run(session, steps, renew_id, end):
 
 
 def caching(query):
-    return {"Cache-Control": query["cache"]} if "cache" in query else {}
+    names = ("Cache-Control", "CDN-Cache-Control", "Surrogate-Control")
+    return dict.fromkeys(names, query["cache"]) if "cache" in query else {}
 
 
 def django_site():
@@ -47,13 +54,15 @@ def django_site():
         session = request.session
         return JsonResponse(run(session, request.GET["steps"], session.cycle_key, session.flush))
 
+    cache = {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": URL, "OPTIONS": OPTIONS}
     settings.configure(
         ALLOWED_HOSTS=["*"],
-        CACHES={"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": URL}},
+        CACHES={"default": cache},
         MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
         ROOT_URLCONF=(path("", page), path("about", lambda _: JsonResponse({}))),
         SECRET_KEY="test",
         SESSION_COOKIE_AGE=int(LIFETIME),
+        SESSION_COOKIE_NAME=COOKIE or "sessionid",
         SESSION_ENGINE="annulet.django_sessions",
     )
     return get_wsgi_application()
@@ -67,7 +76,8 @@ def flask_site():
     app = Flask("site")
     app.config.update(
         PERMANENT_SESSION_LIFETIME=int(LIFETIME),
-        SESSION_CACHELIB=AnnuletCache(URL),
+        SESSION_CACHELIB=AnnuletCache(URL, **OPTIONS),
+        SESSION_COOKIE_NAME=COOKIE or "session",
         SESSION_RENEW_EVERY=INTERVAL,
     )
     Session(app)
@@ -97,7 +107,8 @@ def asgi_site():
         return JSONResponse(shown, headers=caching(query))
 
     app = FastAPI() if FRAMEWORK == "fastapi" else Starlette()
-    app.add_middleware(SessionMiddleware, url=URL, ttl=LIFETIME, renew_every=INTERVAL)
+    options = {"ttl": LIFETIME, "renew_every": INTERVAL, "session_cookie": COOKIE or "session"}
+    app.add_middleware(SessionMiddleware, url=URL, **options, **OPTIONS)
     getattr(app, "add_api_route", app.router.add_route)("/", page)
     app.router.add_route("/about", lambda _: JSONResponse({}))
     return app

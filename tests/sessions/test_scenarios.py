@@ -16,6 +16,8 @@ BUY = ("set", {"cart": ["tent"]})
 ADA = {"user": "Ada"}
 # These do not extend an unchanged session.
 NOT_RENEWING = ("django", "axum")
+# These have no call for a login, so every new value gets a new cookie.
+ROTATING = ("flask", "fastapi", "starlette")
 slow_steps = pytest.mark.parametrize("steps", [[], [BUY]], ids=["unchanged", "changed"])
 
 
@@ -30,6 +32,16 @@ def logged_in(port, user="Ada"):
     browser = Browser()
     browser.visit(port, ("login", user))
     return browser
+
+
+def only_rotating(framework):
+    if framework not in ROTATING:
+        pytest.skip("the framework has a call for a login")
+
+
+def only_own_cookie(framework):
+    if framework not in (*ROTATING, "fastify"):
+        pytest.skip("the framework sets the cookie")
 
 
 def operations(cluster, kind):
@@ -56,6 +68,81 @@ def test_a_cookie_from_before_the_login_is_not_logged_in(site):
     planted = Browser(browser.cookie)
     browser.visit(site(), ("login", "Ada"))
     assert "user" not in planted.visit(site())
+
+
+@pytest.mark.parametrize("before", [BUY[1], {"account": None}, {"account": "Eve"}], ids=json.dumps)
+@pytest.mark.parametrize("start", [[], [LOGOUT]], ids=["kept", "cleared"])
+def test_a_login_in_any_field_is_hidden_from_earlier_cookies(site, framework, before, start):
+    only_rotating(framework)
+    browser = Browser()
+    browser.visit(site(), ("set", before))
+    planted = Browser(browser.cookie)
+    browser.visit(site(), *start, ("set", {"account": "Ada"}))
+    for steps in ([], [("set", {"seen": 1})], []):
+        assert planted.visit(site("second"), *steps).get("account") != "Ada"
+        assert browser.visit(site())["account"] == "Ada"
+
+
+def test_a_login_that_races_a_planted_cookie_is_hidden_from_it(site, framework):
+    only_rotating(framework)
+    browser = Browser()
+    browser.visit(site(), ("set", {"seen": 0}))
+    planted = Browser(browser.cookie)
+    with browser.slowly(site(), ("set", {"account": "Ada", "seen": 1})):
+        planted.visit(site("second"), ("set", {"seen": 2}))
+    assert planted.visit(site()) == {"seen": 2}
+    assert browser.visit(site()) == {"account": "Ada", "seen": 1}
+
+
+def test_a_removal_for_one_user_does_not_apply_to_another(site, framework):
+    only_rotating(framework)
+    first = Browser()
+    first.visit(site(), ("set", {"account": "Ada", "seen": "needs a second factor"}))
+    second = Browser(first.cookie)
+    second.visit(site(), ("set", {"account": "Eve"}))
+    second.visit(site(), ("remove", "seen"))
+    assert first.visit(site()) != {"account": "Ada"}
+
+
+def test_a_session_is_valid_only_under_its_own_cookie(site):
+    shop, admin = site(), site(COOKIE="admin")
+    customer, operator = logged_in(shop), logged_in(admin)
+    assert customer.visit(shop) == operator.visit(admin) == ADA
+    (name, _, value), (_, _, other) = (one.cookie.partition("=") for one in (customer, operator))
+    assert Browser(f"admin={value}").visit(admin) == {}
+    for forged in (other, f"{other}.admin", f"admin:{other}"):
+        assert Browser(f"{name}={forged}").visit(shop) == {}
+
+
+def test_an_lww_bucket_needs_approximate(site, cluster):
+    with annulet.sync.connect(profile=str(cluster.profile), timeout=30) as client:
+        client.bucket("default").clear()
+        assert Browser().attempt(site(bucket="default"), BUY)[0] >= 500
+        assert list(client.bucket("default").scan()) == []
+    approximate = site(bucket="default", APPROXIMATE="")
+    browser = logged_in(approximate)
+    assert browser.attempt(site(bucket="default"), BUY)[0] >= 500
+    assert browser.visit(approximate, BUY) == browser.visit(approximate) == ADA | BUY[1]
+
+
+def test_a_lost_response_logs_no_one_out(site):
+    browser = Browser()
+    browser.visit(site(), ("set", {"account": "token 1"}))
+    Browser(browser.cookie).visit(site(), ("set", {"account": "token 2"}))
+    assert "account" in browser.visit(site())
+    browser.visit(site(), ("set", {"account": "token 3"}))
+    assert browser.visit(site()) == {"account": "token 3"}
+
+
+@pytest.mark.parametrize("logout", [LOGOUT, ("remove", "user"), ("set", {"user": None})], ids=str)
+@pytest.mark.parametrize("which", [0, 1], ids=["earlier", "later"])
+def test_a_logout_through_either_cookie_ends_both(site, logout, which):
+    browser = logged_in(site())
+    both = [Browser(browser.cookie), browser]
+    browser.visit(site(), BUY)
+    copies = [Browser(one.cookie) for one in both]
+    both[which].visit(site(), logout)
+    assert [one.visit(site()).get("user") for one in both + copies] == [None] * 4
 
 
 @pytest.mark.parametrize("kind", ["ended", "empty", "oversized", "odd"])
@@ -89,13 +176,63 @@ def test_a_slow_edit_of_a_user_without_an_id_undoes_no_logout(site):
 
 @slow_steps
 @pytest.mark.parametrize("user", [None, "Grace", {"id": 2}, {"name": "Grace"}], ids=json.dumps)
-def test_a_slow_request_does_not_log_the_previous_user_in(site, steps, user):
+def test_a_slow_request_does_not_log_the_previous_user_in(site, framework, steps, user):
     browser = logged_in(site())
     slow = Browser(browser.cookie)
     with slow.slowly(site(), *steps):
         browser.visit(site("second"), ("set", {"user": user}))
     assert browser.visit(site()) == {"user": user}
-    assert slow.visit(site()).get("user") != "Ada"
+    # A replaced value may be a refreshed token, which requests with the old cookie still need.
+    assert (slow.visit(site()).get("user") == "Ada") == (framework in ROTATING and bool(user))
+
+
+@pytest.mark.parametrize("edit", [BUY, ("set", {"account": {"id": 1, "theme": "dark"}})], ids=str)
+@pytest.mark.parametrize(
+    "change",
+    [("remove", "account"), ("set", {"account": False}), ("set", {"account": {"id": 2}})],
+    ids=str,
+)
+def test_a_slow_save_restores_no_field(site, edit, change):
+    browser = Browser()
+    browser.visit(site(), ("set", {"account": {"id": 1}, "seen": 0}))
+    with browser.slowly(site(), edit):
+        expected = browser.visit(site("second"), change)
+    assert browser.visit(site()) == expected
+
+
+@pytest.mark.parametrize(
+    ("logout", "left"),
+    [
+        (("remove", "account"), None),
+        (("set", {"account": {}}), {}),
+        (("set", {"account": None}), None),
+    ],
+    ids=str,
+)
+def test_a_slow_logout_holds_although_the_session_has_changed(site, logout, left):
+    browser = Browser()
+    browser.visit(site(), ("set", {"account": {"id": 1}, "seen": 0}))
+    with browser.slowly(site(), logout):
+        browser.visit(site("second"), ("set", {"seen": 1}))
+    assert browser.visit(site()).get("account") == left
+
+
+@slow_steps
+def test_a_slow_request_from_before_a_login_logs_no_one_out(site, framework, steps):
+    browser = Browser()
+    browser.visit(site(), ("set", {"seen": 0}))
+    with browser.slowly(site(interval=0), *steps):
+        browser.visit(site("second"), ("set", {"account": "Ada"}))
+    is_merged = steps and framework not in ROTATING
+    assert browser.visit(site()) == {"seen": 0, "account": "Ada"} | (BUY[1] if is_merged else {})
+
+
+def test_a_field_that_every_request_sets_drops_no_save(site):
+    browser = logged_in(site())
+    with browser.slowly(site(), BUY, ("set", {"seen": "slow"})):
+        for poll in range(40):
+            browser.visit(site("second"), ("set", {"seen": poll}))
+    assert browser.visit(site()) == ADA | BUY[1] | {"seen": "slow"}
 
 
 @slow_steps
@@ -158,24 +295,30 @@ def test_parallel_requests_renew_a_session_once(site, framework, bucket):
     assert (expiry > began + LIFETIME) == (framework not in NOT_RENEWING)
 
 
-def test_no_public_response_carries_the_cookie(site, framework, bucket):
-    if framework not in ("flask", "fastapi", "starlette", "fastify"):
-        pytest.skip("the framework sets the cookie")
-    browser, public = Browser(), "public, max-age=60, s-maxage=600"
-    for steps in ([("login", "Ada")], [BUY]):
-        assert browser.attempt(site(), *steps, cache=public)[0] == 200
-        assert browser.last_headers["Set-Cookie"]
-        assert browser.last_headers["Cache-Control"] == "private, max-age=60"
+def test_a_response_that_sets_the_cookie_is_private(site, framework, bucket):
+    only_own_cookie(framework)
+    browser = Browser()
+    for steps in ([("login", "Ada")], [BUY], []):
+        for key in bucket.scan():
+            bucket.touch(key, ttl=LIFETIME / 2)
+        assert browser.attempt(site(), *steps, cache="public, max-age=60, s-maxage=600")[0] == 200
+        headers = browser.last_headers
+        assert headers["Set-Cookie"]
+        assert headers["Cache-Control"] == "private, max-age=60"
+        assert headers["CDN-Cache-Control"] is headers["Surrogate-Control"] is None
+
+
+def test_exactly_the_requests_that_use_a_session_renew_it(site, framework, bucket):
+    only_own_cookie(framework)
+    browser, began = logged_in(site()), time.time()
     (key,) = bucket.scan()
     bucket.touch(key, ttl=LIFETIME / 2)
-    expiry = bucket.get(key).expires_at
-    assert browser.attempt(site(), cache=public)[0] == 200
-    headers = browser.last_headers
-    assert (headers["Set-Cookie"], headers["Cache-Control"]) == (None, public)
-    # The cookie would otherwise expire before the key.
-    assert bucket.get(key).expires_at == expiry
-    browser.visit(site())
-    assert browser.last_headers["Set-Cookie"]
+    assert browser.request(site(), "/asset" if framework == "fastify" else "/about")[0] == 200
+    assert browser.last_headers["Set-Cookie"] is None
+    assert bucket.get(key).expires_at < began + LIFETIME
+    browser.cookie_expires = None
+    browser.attempt(site(), cache="max-age=1")
+    assert min(browser.cookie_expires, bucket.get(key).expires_at) > began + LIFETIME
 
 
 def test_replacing_the_session_object_logs_out(site, framework):
@@ -197,13 +340,13 @@ def test_an_idle_session_ends(site, bucket):
 
 def test_one_dead_node_fails_nothing_and_an_outage_logs_no_one_out(site, cluster):
     browser, impatient = logged_in(site()), site(timeout_ms=3_000)
-    cookie = browser.cookie
     wait_for("the connection", lambda: browser.attempt(impatient)[0] == 200)
     with ExitStack() as restarts:
         with browser.slowly(impatient, ("set", {"cart": "lost"})) as save:
             cluster.kill(1)
             restarts.callback(cluster.start, 1)
             assert browser.visit(site(), BUY) == browser.visit(site("second")) == ADA | BUY[1]
+            cookie = browser.cookie
             cluster.kill(2)
             restarts.callback(cluster.start, 2)
         assert save.result()[0] >= 500
