@@ -63,7 +63,7 @@ function sessionPlugin(fastifySession, options = {}) {
     // Two plugins can have one secret, so the signature does not tie an ID to its cookie.
     if (name !== COOKIE_NAME) settings.prefix += `${encodeURIComponent(name)}:`
     app.addHook('onClose', () => settings.connection.close())
-    app.addHook('onSend', async (/** @type {any} */ request, /** @type {any} */ reply) => {
+    app.addHook('onSend', async (/** @type {any} */ request) => {
       if (!usingSession.has(request) || !needsSave(request, rolling, settings)) return
       try {
         await request.session.save()

@@ -108,8 +108,7 @@ def test_sessions_and_counters_never_use_the_near_cache(
             assert asyncio.run(engine(log_in(engine)).aget("user")) == "Ada"
     cache = CachelibCache(url, near_cache=NEAR, approximate=True)
     for extension in (Session, flask_session.Session):
-        app = flask_site(url, extension)
-        vars(app)["session_interface"].cache = cache
+        app = flask_site(url, extension, SESSION_CACHELIB=cache)
         assert visit(app, "/user", visit(app, "/login")[1])[0] == "Ada"
     assert cache.inc("counter") == 1
     assert not near_caches

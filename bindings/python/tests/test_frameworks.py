@@ -81,7 +81,8 @@ def log_in(engine: type[CacheSessionStore] = SessionStore) -> str:
 def flask_site(url: str, extension: Any = Session, **config: Any) -> flask.Flask:
     app = flask.Flask("site")
     cache = CachelibCache(url, ignore_exceptions=True, approximate=url == LWW)
-    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache, TESTING=True, **config)
+    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache, TESTING=True)
+    app.config.update(config)
     extension(app)
     session, interface = flask.session, vars(app)["session_interface"]
     actions: dict[str, Any] = {

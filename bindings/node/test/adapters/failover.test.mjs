@@ -60,7 +60,8 @@ test('logins and an exact rate limit survive killed servers', { timeout: 600_000
     }),
   )
   const web = client.bucket('web')
-  const counted = async () => Number((await web.get('rate-limit::127.0.0.1')).text())
+  const key = `rate-limit::${LIMIT}/1800000/127.0.0.1`
+  const counted = async () => Number((await web.get(key)).text())
   assert.equal(await counted(), sent)
   // The limit itself is reached as a server dies.
   await Promise.all([

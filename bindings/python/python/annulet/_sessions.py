@@ -15,6 +15,7 @@ import secrets
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import wraps
 from hashlib import sha256
 from typing import Any
 
@@ -45,6 +46,7 @@ class Tracked(dict[str, Any]):
 
 
 def _track(name: str) -> None:
+    @wraps(getattr(dict, name))
     def method(self: Tracked, /, *arguments: Any, **fields: Any) -> Any:
         self.accessed = True
         return getattr(super(Tracked, self), name)(*arguments, **fields)
