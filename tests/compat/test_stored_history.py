@@ -12,6 +12,8 @@ import stored
 from harness import NODES, RELEASES, Cluster, wait_for
 
 LEVEL = list(RELEASES.values())[-1].feature_level
+# The limiters whose keys have changed since a fixture was written.
+RESTARTED_COUNTS = {"85c7f93": ("express", "fastify")}
 
 
 def having(name):
@@ -124,4 +126,6 @@ def test_sessions_cache_entries_and_counts_of_the_adapters_are_kept(current, fix
             assert adapters.visit(port, cookie)[1] == {}, framework
         found = adapters.use_caches_and_limits(cluster, "0")
     assert found["caches"] == manifest["caches"]
-    assert found["limits"] == {name: count + 1 for name, count in manifest["limits"].items()}
+    restarted = RESTARTED_COUNTS.get(fixture.parent.name, ())
+    kept = {name: 0 if name in restarted else count for name, count in manifest["limits"].items()}
+    assert found["limits"] == {name: count + 1 for name, count in kept.items()}
