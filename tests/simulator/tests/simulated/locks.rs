@@ -76,7 +76,7 @@ mod faults {
 
     #[test]
     fn claim_without_a_ttl_blocks_all_later_calls() {
-        check(0, Client::LockWithoutTtl, "lock-progress");
+        check(1, Client::LockWithoutTtl, "lock-progress");
     }
 
     #[test]

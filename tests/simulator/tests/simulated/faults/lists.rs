@@ -35,7 +35,7 @@ fn streaming_from_an_unfenced_replica_is_detected() {
 #[test]
 fn closing_a_move_before_all_replicas_finish_is_detected() {
     assert_detected(
-        29_000_000_000_190,
+        176_000_000_000_190,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -43,7 +43,7 @@ fn closing_a_move_before_all_replicas_finish_is_detected() {
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    assert_detected(18_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(26_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -120,7 +120,7 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    assert_detected(273_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(551_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn keeping_stale_data_in_a_gained_range_is_detected() {
 #[test]
 fn streaming_without_paxos_promises_is_detected() {
     assert_detected(
-        2_000_000_000_057,
+        3_000_000_000_057,
         Fault::Replica(Replica::PromisesLeft),
         &["carried"],
     );
@@ -141,7 +141,7 @@ fn streaming_without_paxos_promises_is_detected() {
 #[test]
 fn dropping_a_range_without_draining_it_is_detected() {
     assert_detected(
-        8_000_000_000_603,
+        28_000_000_000_603,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

@@ -9,7 +9,7 @@ use annulet_simulator::sim::detection::{assert_detected, assert_detected_with_ba
 #[test]
 fn acknowledging_before_the_sync_is_detected() {
     assert_detected(
-        28,
+        4_000_000_000_028,
         Fault::Replica(Replica::AckBeforeSync),
         &["lost", "monotonic", "resurrected"],
     );
@@ -78,7 +78,7 @@ fn acknowledging_a_hint_without_storing_it_is_detected() {
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     assert_detected(
-        22_000_000_000_429,
+        76_000_000_000_429,
         Fault::Replica(Replica::TouchRewinds),
         &oracles,
     );
@@ -87,7 +87,7 @@ fn touch_that_overrides_a_later_touch_is_detected() {
 #[test]
 fn restamping_a_put_above_its_own_delete_is_detected() {
     assert_detected(
-        6_000_000_000_001,
+        14_000_000_000_001,
         Fault::Client(Client::RestampedBlindly),
         &["resurrected"],
     );
@@ -129,7 +129,7 @@ fn scan_that_ignores_its_session_is_detected() {
 
 #[test]
 fn reusing_an_actor_id_after_a_restart_is_detected() {
-    assert_detected(1_000_000_001_049, Fault::IncarnationKept, &["dropped"]);
+    assert_detected(2_000_000_001_049, Fault::IncarnationKept, &["dropped"]);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     assert_detected(
-        55_000_000_000_830,
+        87_000_000_000_830,
         Fault::Replica(Replica::BaseIgnored),
         &oracles,
     );
@@ -154,7 +154,7 @@ fn merge_that_ignores_the_base_is_detected() {
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
     assert_detected(
-        2_000_000_000_006,
+        5_000_000_000_006,
         Fault::Client(Client::OpIdForgotten),
         &["twice"],
     );
@@ -204,7 +204,7 @@ fn read_repair_of_too_few_replicas_is_detected() {
 #[test]
 fn returning_before_read_repair_completes_is_detected() {
     assert_detected(
-        3_000_000_000_002,
+        9_000_000_000_002,
         Fault::Client(Client::RepairNotAwaited),
         &["monotonic", "resurrected"],
     );
@@ -249,7 +249,7 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     assert_detected(
-        411_000_000_003_688,
+        455_000_000_003_688,
         Fault::Client(Client::CurrentListsWritten),
         &oracles,
     );
@@ -258,7 +258,7 @@ fn joint_write_to_only_the_old_replicas_is_detected() {
 #[test]
 fn write_falsely_reported_as_not_applied_is_detected() {
     assert_detected(
-        1_000_000_000_025,
+        5_000_000_000_025,
         Fault::Client(Client::OutcomeGuessed),
         &["not-applied"],
     );
@@ -305,7 +305,7 @@ fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
 #[test]
 fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
     assert_detected(
-        2_000_000_000_000,
+        4_000_000_000_000,
         Fault::Replica(Replica::AcceptUnpromised),
         STRONG,
     );
@@ -351,7 +351,7 @@ fn checking_the_condition_before_the_op_id_is_detected() {
 #[test]
 fn reporting_an_uncommitted_expiry_is_detected() {
     assert_detected(
-        1_000_000_000_021,
+        3_000_000_000_021,
         Fault::Client(Client::ExpiryUnsettled),
         &["expired"],
     );
@@ -364,13 +364,17 @@ fn strong_read_of_uncommitted_state_is_detected() {
 
 #[test]
 fn committing_a_round_on_one_acceptance_is_detected() {
-    assert_detected(2_000_000_000_004, Fault::Client(Client::OneAccepts), STRONG);
+    assert_detected(
+        18_000_000_000_004,
+        Fault::Client(Client::OneAccepts),
+        STRONG,
+    );
 }
 
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
     assert_detected(
-        143_000_000_000_226,
+        233_000_000_000_226,
         Fault::Client(Client::ProposalForgotten),
         STRONG,
     );

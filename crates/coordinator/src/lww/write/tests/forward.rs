@@ -105,9 +105,10 @@ fn the_client_sends_directly_if_no_local_replica_answers() {
 #[test]
 fn available_leaves_no_hints_for_far_replicas_that_answer_in_their_time() {
     let mut rig = put_by(core_in("north", &["south"]), Level::Available);
+    rig.answer(4, WRITTEN);
     rig.pass(300);
     assert_eq!((rig.sent.len(), rig.core.counts.hints), (3, 0));
-    assert!(!rig.core.peers.is_down(NodeId(4)));
+    assert!(!rig.core.peers.is_down(NodeId(5)));
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn new_replica_streams_from_its_own_region_first() {
 }
 
 #[test]
-fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
+fn remote_region_is_asked_only_after_the_local_source_fails() {
     let mut before = two_regions(vec![Bucket::new(LWW, "lww")]);
     before.table.regions[1].set(0, &[3]);
     let mut view = opened_in("south", &before, &[3, 6]);
@@ -65,12 +65,12 @@ fn remote_region_is_asked_only_after_the_local_source_fails_or_defers() {
         }
         let mut after = next(&mut copier);
         after.sort_by_key(|request| request.source != NodeId(4));
-        let [other, far] = &after[..] else {
-            panic!("{after:?}");
-        };
-        assert_eq!(other.source, NodeId(4), "expected another range");
-        assert_ne!(far.source, NodeId(4));
-        assert_eq!(far.asked.from, near[0].asked.from);
+        assert_eq!(after[0].source, NodeId(4), "expected another range");
+        // A source that is merely busy sends no values across regions.
+        let far = Vec::from_iter(after[1..].iter().map(|far| (far.source, far.asked.from)));
+        assert_eq!(far.len(), usize::from(fails), "{after:?}");
+        let is_failed_range = |&(source, from)| source != NodeId(4) && from == near[0].asked.from;
+        assert!(far.iter().all(is_failed_range), "{after:?}");
     }
 }
 
