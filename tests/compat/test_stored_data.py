@@ -77,6 +77,15 @@ def await_recovery(cluster):
     )
 
 
+def raise_level(cluster, ahead, behind):
+    """Lets two nodes reach the level at which each serves alone. A full disk keeps one behind."""
+    config = cluster.config(behind).read_text()
+    substitute(cluster.config(behind), r"(disk_reserve_bytes =) \d+", rf"\1 {1 << 60}")
+    cluster.start(ahead, behind)
+    cluster.stop(ahead, behind)
+    cluster.config(behind).write_text(config)
+
+
 def test_every_node_has_sst_blob_and_wal_data_and_no_keys(fixture):
     with tarfile.open(fixture / stored.ARCHIVE) as archive:
         files = [member.name for member in archive if member.size]
@@ -149,10 +158,8 @@ def test_hints_reach_their_replica(private, manifest):
 
 def test_sessions_refuse_a_stale_replica(private, manifest):
     in_session = ["--bucket", "session", "--session", private.root / "client/session"]
-    # Node 3 needs a majority once, for the feature level. Its full disk keeps the new values out.
-    substitute(private.config(3), r"disk_reserve_bytes = \d+", f"disk_reserve_bytes = {1 << 60}")
-    private.start(1, 3)
-    private.kill(1)
+    raise_level(private, ahead=1, behind=3)
+    private.start(3)
     with stored.connect(private.profile) as client:
         assert client.bucket("session").get("token", level="one").value == b"old"
         bucket = client.session_from(bytes.fromhex(manifest["session"])).bucket("session")
@@ -284,6 +291,7 @@ class TestFeatureLevel3:
 def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
     stored.unpack(fixture / "regions", tmp_path)
     with Cluster(current, tmp_path) as cluster:
+        raise_level(cluster, ahead=1, behind=2)
         cluster.start(1)
         assert cluster.cli("bucket", "show", "homed")["regions"] == ["eu"]
         with stored.redis(cluster, "homed") as call:
