@@ -291,8 +291,8 @@ export interface ConditionOptions extends TimedOptions, ExpiryOptions {}
 
 export interface UpdateOptions extends ConditionOptions {
   /**
-   * An existing value keeps its expiry time, and `ttlMs` applies only to a new key. Otherwise the
-   * write replaces that time, so without a TTL the value becomes permanent.
+   * The TTL of the call or the bucket applies only to a new key. If neither has one, an existing
+   * key keeps its expiry time anyway; `ttlMs: Infinity` makes it permanent.
    */
   keepTtl?: boolean | undefined
 }

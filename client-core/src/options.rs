@@ -70,8 +70,8 @@ pub struct WriteOptions {
     pub timeout: Option<Duration>,
     /// The value's time to live.
     pub ttl: Ttl,
-    /// In an update or a conditional put, an existing value keeps its expiry time, and `ttl`
-    /// applies only to a new key. Other puts refuse it.
+    /// In an update or a conditional put, an existing value keeps its expiry time even if the call
+    /// or the bucket has a TTL, which then applies only to a new key. Other puts refuse it.
     pub keep_ttl: bool,
     /// In a `siblings` bucket, the context from an earlier read or write of this key. The write
     /// replaces the values that the context covers; an empty context covers none. Without a
@@ -221,7 +221,8 @@ impl FromStr for Context {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ttl {
-    /// The bucket's default TTL.
+    /// The bucket's default TTL. Without one, an update or a conditional put keeps the key's expiry
+    /// time, and any other put makes the key permanent.
     #[default]
     Bucket,
     /// The value never expires.

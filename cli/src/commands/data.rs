@@ -76,7 +76,8 @@ pub(crate) struct CasArgs {
     /// Store the value only if the key has this version, as shown by `get --json`
     #[arg(long, value_name = "V", group = "condition")]
     if_version: Option<String>,
-    /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL
+    /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL, or else the key keeps its
+    /// expiry
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     #[command(flatten)]

@@ -230,7 +230,11 @@ fn conditions_are_atomic(gateway: &Gateway) {
         call("DELETE", &format!("If-Match: {stale}")).expect(412);
     }
     put(&format!("If-Match: {first}, {second}"));
+    let expiring = gateway.call("PUT /v1/kv/strong/k?ttl=1h", &[], "v");
+    put(&format!("If-Match: {}", expiring.header("etag").unwrap()));
     let last = put("If-Match: *");
+    let kept = gateway.get("/v1/kv/strong/k");
+    assert!(kept.header("annulet-expires-at-ms").is_some());
     call("DELETE", &format!("If-Match: {last}")).expect(204);
     call("DELETE", "If-Match: *").expect(412);
 }

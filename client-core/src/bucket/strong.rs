@@ -3,7 +3,7 @@
 use super::{Bucket, Live, Read, expires_at_ms_of};
 use crate::driver::key_lock::KeyLock;
 use crate::driver::run::run;
-use crate::options::{ReadOptions, WriteOptions, Written};
+use crate::options::{ReadOptions, Ttl, WriteOptions, Written};
 use crate::statistics::add;
 use annulet_coordinator::OpId;
 use annulet_coordinator::client::OpContext;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 impl Bucket {
     /// Stores a value only if the key's current value has this version (compare-and-set). Requires
-    /// a strong bucket.
+    /// a strong bucket. Without a TTL of the call or of the bucket, the key keeps its expiry time.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -83,10 +83,6 @@ impl Bucket {
         options: &WriteOptions,
     ) -> Result<Written> {
         let condition = Condition::Version(parse(version)?);
-        if options.keep_ttl {
-            let update = self.begin_update(key, options).await?;
-            return Box::pin(update.commit_over(condition, value.into())).await;
-        }
         self.put_if(key, value.into(), condition, options).await
     }
 
@@ -315,7 +311,12 @@ impl Bucket {
             None => Change::Delete { condition },
         };
         let _turn = self.turn(&start).await.map_err(refused)?;
-        let done = self.run_strong(start.clone(), Task::Write(change)).await?;
+        let mut operation = StrongOperation::new(start.clone(), Task::Write(change))?;
+        let has_no_ttl = options.ttl == Ttl::Bucket && of_bucket.is_none();
+        if matches!(condition, Condition::Version(_)) && (options.keep_ttl || has_no_ttl) {
+            operation = operation.keeping_expiry();
+        }
+        let done = self.drive(operation, start.deadline_ms).await?;
         let version = done.written.unwrap_or_default();
         self.record(&start, By::Write, || Known::Register(version));
         Ok(written(version))

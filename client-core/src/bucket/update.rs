@@ -18,8 +18,8 @@ impl Bucket {
     /// receives `None` for an absent key, and returns `None` to delete the key. The call returns
     /// `None` if the key was absent and stays absent.
     ///
-    /// Like a put, it replaces the expiry time with the call's or the bucket's TTL, if any. Set
-    /// [`WriteOptions::keep_ttl`] to keep it.
+    /// Without a TTL of the call or of the bucket, the key keeps its expiry time. Pass
+    /// [`Ttl::Never`] to make it permanent.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -281,10 +281,6 @@ impl Update {
     /// As [`Bucket::put_if_version`], except that a conflict returns [`Committed::Again`].
     /// `InvalidInput` if the value was not read first.
     pub async fn commit(&mut self, value: Option<Bytes>) -> Result<Committed> {
-        if self.options.keep_ttl && self.state.condition() != Condition::Absent {
-            let ttl = self.expires_at_ms.map_or(Ttl::Never, Ttl::Until);
-            return self.commit_with_ttl(value, ttl).await;
-        }
         self.commit_if(value, self.options.ttl, self.state.condition())
             .await
     }
@@ -298,25 +294,6 @@ impl Update {
             other => other,
         };
         self.commit_if(value, ttl, condition).await
-    }
-
-    /// A conditional put. It repeats only if a touch has changed the expiry time.
-    pub(super) async fn commit_over(
-        mut self,
-        expected: Condition,
-        value: Bytes,
-    ) -> Result<Written> {
-        loop {
-            self.value().await?;
-            if self.state.condition() != expected {
-                let why = "the key has another version, or no value: read it again";
-                let error = Error::new(ErrorKind::Conflict, why);
-                return Err(error.with_outcome(Outcome::NotApplied));
-            }
-            if let Committed::Done(Some(written)) = self.commit(Some(value.clone())).await? {
-                return Ok(written);
-            }
-        }
     }
 
     async fn commit_if(

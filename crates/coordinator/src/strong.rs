@@ -137,6 +137,8 @@ pub struct StrongOperation {
     is_update: bool,
     /// See [`StrongOperation::fenced`].
     is_fenced: bool,
+    /// See [`StrongOperation::keeping_expiry`].
+    keeps_expiry: bool,
     /// When another client's round last got in the way, by the monotonic clock.
     contended_ms: Option<u64>,
     phase: Phase,
@@ -228,6 +230,7 @@ impl StrongOperation {
             over_quota: Nodes::new(),
             is_update: false,
             is_fenced: false,
+            keeps_expiry: false,
             contended_ms: None,
             phase: Phase::Pause { until_ms: 0 },
             quorum,
@@ -266,6 +269,16 @@ impl StrongOperation {
     pub fn fenced(self) -> Self {
         Self {
             is_fenced: true,
+            ..self
+        }
+    }
+
+    /// Gives the value of a put with a version the expiry time of the value that it replaces. Each
+    /// round takes that from its promises, so the put needs no read and never undoes a touch.
+    #[must_use]
+    pub fn keeping_expiry(self) -> Self {
+        Self {
+            keeps_expiry: true,
             ..self
         }
     }

@@ -268,7 +268,7 @@ class BucketCalls:
     ):
         """Stores a value in a strong bucket only if the key has this version (compare-and-set).
 
-        With `keep_ttl`, the value keeps its expiry time.
+        The key keeps its expiry time as in `update`.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
         return self._run(
@@ -296,8 +296,8 @@ class BucketCalls:
         value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
         so it must have no side effects. The timeout covers all attempts.
 
-        Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
-        `keep_ttl`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+        The key keeps its expiry time unless the call or the bucket has a TTL, and `ttl=math.inf`
+        makes it permanent. With `keep_ttl`, any TTL applies only to a new key.
 
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """

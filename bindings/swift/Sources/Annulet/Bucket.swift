@@ -291,7 +291,7 @@ public final class Bucket: Sendable {
 
     /// Stores a value in a strong bucket only if the key has this version (compare-and-set).
     ///
-    /// With `keepTTL`, the value keeps its expiry time.
+    /// The key keeps its expiry time as in `update`.
     ///
     /// - Throws: ``AnnuletError`` of kind `conflict` if the key has another version or is absent.
     @discardableResult
@@ -347,8 +347,8 @@ public final class Bucket: Sendable {
     /// value, or `nil` to delete the key. It is called again whenever another write intervenes, so
     /// it must have no side effects. The timeout covers all attempts.
     ///
-    /// Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
-    /// `keepTTL`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+    /// The key keeps its expiry time unless the call or the bucket has a TTL, and `.forever` makes
+    /// it permanent. With `keepTTL`, any TTL applies only to a new key.
     ///
     /// ```swift
     /// try await counts.update("visits") { old in

@@ -25,7 +25,7 @@ extension Bucket {
             timeout: timeout)
     }
 
-    /// The same, and with `keepTTL` the value keeps its expiry time.
+    /// The same, and with `keepTTL` the key keeps its expiry time even if the bucket has a TTL.
     @discardableResult
     public func put(
         _ key: some Key, _ text: String, ifVersion version: String, keepTTL: Bool,

@@ -6,6 +6,7 @@ use crate::Effects;
 use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::register::Change;
 
 impl StrongOperation {
     pub(super) fn propose(
@@ -19,6 +20,9 @@ impl StrongOperation {
         let at = (self.start.bucket().number, &self.start.key[..]);
         if let Some(combined) = &mut self.combined {
             self.change = combined.plan(turn.ballot, basis, turn.now_ms);
+        }
+        if let (true, Change::Set { expires_at_ms, .. }) = (self.keeps_expiry, &mut self.change) {
+            *expires_at_ms = basis.register.head.expires_at_ms;
         }
         let proposal = Proposal::new(core, at, basis, &turn, &self.change);
         let short = !proposal.can_be_accepted(&self.quorum);
