@@ -620,8 +620,8 @@ export declare class Bucket {
   /** Deletes a key. Deleting an absent key is not an error. */
   delete(key: Key, options?: DeleteOptions): Promise<Written>
   /**
-   * Deletes a key, and returns whether it had a value. The answer is exact in a strong bucket.
-   * Elsewhere it is approximate, because it comes from a read before the delete.
+   * Deletes a key of a strong bucket, and returns whether it had a value. Of concurrent callers,
+   * one gets `true`. Rejects with `InvalidInput` in a bucket of another mode.
    */
   remove(key: Key, options?: LevelOptions): Promise<boolean>
   /**

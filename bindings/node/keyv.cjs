@@ -93,7 +93,12 @@ class KeyvStore extends EventEmitter {
 
   /** @param {string} key */
   async delete(key) {
-    return this.#call(key, false, (bucket, stored) => bucket.remove(stored))
+    return this.#call(key, false, async (bucket, stored) => {
+      if ((await this.#connection.open()).mode === 'strong') return bucket.remove(stored)
+      const existed = await bucket.exists(stored)
+      await bucket.delete(stored)
+      return existed
+    })
   }
 
   async clear() {

@@ -23,8 +23,8 @@ async function train(bucket, isStrong, caller, rounds) {
       const keys = Array.from({ length: 12 }, (_, at) => `${caller}:${number}:${at}`)
       await bucket.multiPut(keys.map((each) => [each, value]))
       await bucket.multiGet(keys)
-      await bucket.touch(key, { ttlMs: 60_000 })
-      await bucket.remove(key)
+      if (bucket.name !== 'siblings') await bucket.touch(key, { ttlMs: 60_000 })
+      await (isStrong ? bucket.remove(key) : bucket.delete(key))
     }
     if (isStrong && number % 4 === 0) await bucket.increment(`${caller}:count`, 1)
   }

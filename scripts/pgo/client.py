@@ -28,8 +28,9 @@ def train_blocking(client: annulet.sync.Client, name: str) -> None:
             keys = [f"many:{number}:{at}" for at in range(12)]
             bucket.multi_put(dict.fromkeys(keys, value))
             bucket.multi_get(keys)
-            bucket.touch(key, ttl=60)
-            bucket.remove(key)
+            if name != "siblings":
+                bucket.touch(key, ttl=60)
+            (bucket.remove if name == "strong" else bucket.delete)(key)
         if name == "strong" and number % 4 == 0:
             bucket.increment("count", 1)
             bucket.update(key, lambda old: (old or b"")[:100])

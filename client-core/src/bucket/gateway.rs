@@ -4,8 +4,8 @@ use super::Bucket;
 use super::route::Kind;
 use super::route::kinds::LimitedRead;
 use crate::options::{Entry, ReadOptions, WriteOptions};
+use annulet_coordinator::Result;
 use annulet_coordinator::strong::Task;
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::Change;
 use annulet_ring::quorum::Side;
@@ -80,12 +80,8 @@ impl Bucket {
         let _writing = self.writing(&key);
         let attempt = |timeout| {
             let options = WriteOptions::default().with_timeout(timeout);
-            self.change_if_strong(key.clone(), Change::Touch { expires_at_ms }, options)
+            self.change_value(key.clone(), Change::Touch { expires_at_ms }, options)
         };
-        let touched = self.retrying(Side::Write, None, attempt).await;
-        self.counted_write(touched)?.ok_or_else(|| {
-            let why = format!("bucket `{}` is not strong", self.name);
-            Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied)
-        })
+        self.counted_write(self.retrying(Side::Write, None, attempt).await)
     }
 }

@@ -3,7 +3,7 @@
 use super::Bucket;
 use super::route::Kind;
 use super::strong::refuse_level;
-use crate::options::{ReadOptions, WriteOptions};
+use crate::options::WriteOptions;
 use crate::scan::ScanOptions;
 use annulet_coordinator::session::By;
 use annulet_coordinator::strong::Task;
@@ -15,10 +15,8 @@ use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
-    /// Deletes a key, and returns whether it had a value.
-    ///
-    /// In a strong bucket the answer is exact: of concurrent callers, one gets `true`. In other
-    /// buckets it is approximate, because it comes from a read before the delete.
+    /// Deletes a key of a strong bucket, and returns whether it had a value. Of concurrent callers,
+    /// one gets `true`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -33,23 +31,25 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put`].
+    /// As [`Bucket::put`], and `InvalidInput` in a bucket of another mode.
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool> {
         self.remove_with(key, &WriteOptions::default()).await
     }
 
-    /// [`Bucket::remove`] with a level or a timeout. They apply to the read and to the delete.
+    /// [`Bucket::remove`] with a timeout.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// # let cache = client.bucket("default");
-    /// use annulet::{Level, WriteOptions};
+    /// # let tokens = client.bucket("strong");
+    /// use annulet::WriteOptions;
+    /// use std::time::Duration;
     ///
-    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
-    /// assert!(!cache.remove_with("page:missing", &everywhere).await?);
+    /// let timeout = Some(Duration::from_secs(10));
+    /// let patient = WriteOptions { timeout, ..WriteOptions::default() };
+    /// assert!(!tokens.remove_with("reset:missing", &patient).await?);
     /// # Ok(()) }
     /// ```
     ///
@@ -58,35 +58,26 @@ impl Bucket {
     pub async fn remove_with(&self, key: impl AsRef<[u8]>, options: &WriteOptions) -> Result<bool> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let _writing = self.writing(&key);
-        let attempt = |timeout| {
-            self.change_if_strong(key.clone(), Change::Remove, options.with_timeout(timeout))
-        };
-        let removed = self.retrying(Side::Write, options.timeout, attempt).await;
-        if let Some(removed) = removed.transpose() {
-            return self.counted_write(removed);
-        }
-        let reading = ReadOptions {
-            level: options.level,
-            timeout: options.timeout,
-            ..ReadOptions::default()
-        };
-        let existed = self.exists_with(&key, &reading).await;
-        let existed = existed.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        self.write(key.clone(), None, options).await?;
-        Ok(existed)
+        let attempt =
+            |timeout| self.change_value(key.clone(), Change::Remove, options.with_timeout(timeout));
+        self.counted_write(self.retrying(Side::Write, options.timeout, attempt).await)
     }
 
-    /// Whether a remove or a touch found a value. `None` if the bucket has another mode.
-    pub(super) async fn change_if_strong(
+    /// Whether a remove or a touch found a value, in a strong bucket.
+    pub(super) async fn change_value(
         &self,
         key: Bytes,
         change: Change,
         options: WriteOptions,
-    ) -> Result<Option<bool>> {
+    ) -> Result<bool> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let mut start = self.begin_write(key, &options).await?;
-        if start.bucket().mode != Mode::Strong {
-            return Ok(None);
+        if change == Change::Remove {
+            let advise = |error: Error| {
+                let why = format!("{}, or use `delete` if you need no answer", error.message());
+                refused(Error::new(error.kind(), why).with_reason(error.reason()))
+            };
+            start.expect(Mode::Strong, "`remove`").map_err(advise)?;
         }
         refuse_level(&options)?;
         let paced = self
@@ -100,7 +91,7 @@ impl Bucket {
         if let Some(head) = done.head {
             self.record(&start, By::Write, || Known::Register(head.version));
         }
-        Ok(Some(done.written.is_some() || done.superseded))
+        Ok(done.written.is_some() || done.superseded)
     }
 
     /// Deletes every key that starts with `prefix`, and returns how many it found.

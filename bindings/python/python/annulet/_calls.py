@@ -206,9 +206,9 @@ class BucketCalls:
         return self._run(self._native.delete(key, context, level, timeout))
 
     def remove(self, key, *, level=None, timeout=None):
-        """Deletes a key, and returns whether it had a value.
+        """Deletes a key of a strong bucket, and returns whether it had a value.
 
-        The answer is exact in a strong bucket. Elsewhere it comes from a read before the delete.
+        Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
         return self._run(self._native.remove(key, level, timeout))
 

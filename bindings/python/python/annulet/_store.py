@@ -203,7 +203,18 @@ class Store:
         return await self._bucket().touch(self._key(key), ttl=max(ttl, _TTL_MIN)) is not None
 
     async def remove(self, key: str) -> bool:
-        return await self._bucket().remove(self._key(key))
+        """Returns whether the key had a value, which only a strong bucket knows exactly."""
+        bucket, stored_key = self._bucket(), self._key(key)
+        if self._connection.is_strong is not False:
+            try:
+                return await _probe(bucket.remove(stored_key), has_fallback=True)
+            except InvalidInput as error:
+                if error.reason != _WRONG_MODE:
+                    raise
+                self._connection.is_strong = False
+        existed = await bucket.exists(stored_key)
+        await bucket.delete(stored_key)
+        return existed
 
     async def get_many(
         self, keys: Iterable[str], near: NearCache | None = None

@@ -153,8 +153,8 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
-    /// Deletes a key, and returns whether it had a value. The answer is exact in a strong bucket.
-    /// Elsewhere it is approximate, because it comes from a read before the delete.
+    /// Deletes a key of a strong bucket, and returns whether it had a value. Of concurrent callers,
+    /// one gets `true`. Throws `invalidInput` in a bucket of another mode.
     @discardableResult
     public func remove(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil

@@ -119,7 +119,7 @@ const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
 const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 12] = [
     ("clear", &["ttl_ms", "expires_at_ms", "context"]),
     ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
-    ("remove", &["ttl_ms", "expires_at_ms", "context"]),
+    ("remove", &["level", "ttl_ms", "expires_at_ms", "context"]),
     ("begin_merge", &["stale"]),
     ("begin_update", &["level", "context"]),
     ("delete", &["ttl_ms", "expires_at_ms"]),

@@ -190,10 +190,13 @@ async fn every_kind_of_write_through_another_handle_invalidates() {
             client.session().bucket(name),
         ] {
             check_write(near, plain, other.put("k", "1")).await.unwrap();
-            check_write(near, plain, other.touch("k", Ttl::After(HOUR)))
-                .await
-                .unwrap();
-            check_write(near, plain, other.remove("k")).await.unwrap();
+            if name != "carts" {
+                let touch = other.touch("k", Ttl::After(HOUR));
+                check_write(near, plain, touch).await.unwrap();
+            }
+            if name == "strong" {
+                check_write(near, plain, other.remove("k")).await.unwrap();
+            }
             check_write(near, plain, other.delete("k")).await.unwrap();
             check_write(near, plain, other.delete_prefix("k"))
                 .await
