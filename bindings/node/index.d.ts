@@ -650,8 +650,7 @@ export declare class Bucket {
    * Changes a value's expiry time. Returns `null` if the key is absent.
    *
    * Without `ttlMs` or `expiresAtMs`, this applies the bucket's default TTL, and rejects with
-   * `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which outdates
-   * earlier contexts.
+   * `InvalidInput` if there is none. A `siblings` bucket refuses it.
    */
   touch(key: Key, options?: TouchOptions): Promise<Written | null>
   /**

@@ -10,7 +10,6 @@ use annulet_coordinator::siblings::delete::{self, SiblingsDelete};
 use annulet_coordinator::siblings::put::SiblingsPut;
 use annulet_coordinator::siblings::read::{SiblingsDone, SiblingsRead};
 use annulet_coordinator::siblings::resolve::Resolution;
-use annulet_coordinator::siblings::touch::{self, Renewal};
 use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::session::Known;
@@ -170,54 +169,6 @@ impl Bucket {
             context: done.context.map(Context::new),
             siblings: done.siblings,
         })
-    }
-
-    /// Writes every live value again with a new expiry. `None` if there is none.
-    pub(super) async fn touch_siblings(
-        &self,
-        start: OpContext,
-        expires_at_ms: Option<u64>,
-        options: &WriteOptions,
-    ) -> Result<Option<Written>> {
-        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let reading = touch::reading(&start).map_err(refused)?;
-        let read_options = ReadOptions::default();
-        let read = self.read_siblings(reading, &read_options, false).await;
-        let mut renewal = Renewal::new(read.map_err(refused)?);
-        let puts = std::mem::take(&mut renewal.puts);
-        let count = puts.len();
-        let shared = self.client.shared();
-        let bucket = start.bucket().number;
-        let span = tracing::debug_span!("annulet.touch", bucket = %self.name, level = %start.level);
-        let partly = |error: Error| error.with_outcome(Outcome::Unknown);
-        for (at, (value, context)) in puts.into_iter().enumerate() {
-            let failed = |error| if at == 0 { error } else { partly(error) };
-            // Each put needs an op id of its own, and all share the deadline.
-            let call = self.call(start.key.clone(), options.level, options.timeout);
-            let next = self.begin_key(Side::Write, call).await;
-            let mut next = next.map_err(refused).map_err(failed)?;
-            next.deadline_ms = start.deadline_ms;
-            let write = Write::seal(bucket, &start.key, next.op, value, expires_at_ms);
-            let context = context.seal(bucket, &start.key);
-            let put = SiblingsPut::put(next, write, context).map_err(failed)?;
-            let done = run(span.clone(), shared, put, start.deadline_ms).await;
-            let record = done.map_err(failed)?.record;
-            self.record(&start, By::Write, || Known::Siblings(record.bare()));
-            renewal.handle_put(&record);
-        }
-        if count > 1 {
-            let closing = renewal.closing(start.clone()).map_err(partly)?;
-            let closed = run(span, shared, closing, start.deadline_ms).await;
-            closed.map_err(partly)?;
-            self.record(&start, By::Write, || {
-                Known::Siblings(renewal.record().bare())
-            });
-        }
-        Ok((count > 0).then(|| Written {
-            version: version(renewal.record()),
-            siblings: renewal.record().iter().len(),
-            ..Written::default()
-        }))
     }
 
     async fn delete_siblings(&self, start: OpContext, context: Option<Bytes>) -> Result<Written> {

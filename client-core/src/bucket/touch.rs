@@ -8,7 +8,7 @@ use crate::statistics::add;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::session::By;
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
@@ -17,10 +17,6 @@ use bytes::Bytes;
 impl Bucket {
     /// Resets a value's TTL from now, without resending the value. Returns `None` if the key is
     /// absent. Renewing a login this way never restores an older value or overwrites a newer one.
-    ///
-    /// In a bucket of mode `siblings` a touch is a read followed by a put of each live value. The
-    /// version changes, and earlier contexts do not cover the new siblings, so read again before
-    /// the next write. A value that is overwritten or deleted concurrently can remain as a sibling.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -40,8 +36,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put`]. Also `InvalidInput` in a bucket with merge `lww`, and for
-    /// [`Ttl::Bucket`] if the bucket has no default TTL.
+    /// As [`Bucket::put`]. Also `InvalidInput` in a `siblings` bucket, and for [`Ttl::Bucket`]
+    /// if the bucket has no default TTL.
     pub async fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Result<Option<Written>> {
         let options = WriteOptions {
             ttl,
@@ -104,6 +100,17 @@ impl Bucket {
         let shared = self.client.shared();
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let mode = start.bucket().mode;
+        if mode == Mode::Siblings {
+            // The expiry time is part of a sibling, so a touch would have to write a new one.
+            let why = format!(
+                "bucket `{}` has mode siblings, where `touch` could undo a delete: use an lww or \
+                 strong bucket, or put the value with a new TTL and the context of a read, which \
+                 survives a concurrent delete",
+                self.name
+            );
+            let error = Error::new(ErrorKind::InvalidInput, why);
+            return Err(refused(error.with_reason(Reason::WrongMode)));
+        }
         if options.ttl == Ttl::Bucket && start.bucket().ttl_ms.is_none() {
             // Renewing a login must not make it permanent by accident.
             let why = "the touch has no TTL and the bucket has no default TTL: pass a TTL, or \
@@ -116,10 +123,6 @@ impl Bucket {
         let of_bucket = start.bucket().ttl_ms;
         let expires_at_ms =
             expires_at_ms_of(options.ttl, of_bucket, self.now_ms()).map_err(refused)?;
-        if mode == Mode::Siblings {
-            // Boxed, so that the other modes do not pay for its size.
-            return Box::pin(self.touch_siblings(start, expires_at_ms, options)).await;
-        }
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.touch", bucket = %self.name, level = %start.level);
         let before = self.before_touch(&start);

@@ -4,7 +4,6 @@
 //! - [`put`]: one replica assigns the value's dot, and its record is sent to the others
 //! - [`reapply`]: writes the values of a quarantined hint again
 //! - [`delete`]: every replica removes the siblings that the context covers
-//! - [`touch`]: writes the live values again with a new expiry
 //! - [`resolve`]: the application merges the siblings that remain
 
 pub mod delete;
@@ -14,4 +13,3 @@ pub mod reapply;
 pub mod resolve;
 #[cfg(test)]
 mod tests;
-pub mod touch;

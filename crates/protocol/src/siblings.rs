@@ -21,7 +21,6 @@
 mod faults;
 pub mod merges;
 pub mod message;
-mod partial;
 pub mod wire;
 
 use crate::ids::{Incarnation, NodeId, OpId};

@@ -27,8 +27,8 @@
 //!   `purges`: its checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
-//!   `renewals`: touches of siblings; `size_limit`: eviction and quotas; `regions`: homed
-//!   buckets, forwarding and cuts between regions; `locks`: applications that take locks
+//!   `size_limit`: eviction and quotas; `regions`: homed buckets, forwarding and cuts between
+//!   regions; `locks`: applications that take locks
 //! - `bucket_moves`: moves between layouts; `shrinking`: moves to one replica beside torn logs
 //! - `space`: disks of limited size
 //! - `detection`: whether a deliberate fault is detected
@@ -127,7 +127,6 @@ mod purges;
 mod queue;
 mod recovery;
 mod regions;
-mod renewals;
 mod repair;
 mod repair_faults;
 mod repair_scenario;

@@ -258,8 +258,7 @@ class BucketCalls:
         """Changes a value's expiry time. Returns `None` if the key is absent.
 
         Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
-        `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which
-        outdates earlier contexts.
+        `InvalidInput` if there is none. A `siblings` bucket refuses it.
         """
         return self._run(self._native.touch(key, ttl, expires_at, level, timeout))
 

@@ -271,11 +271,10 @@ public final class Bucket: Sendable {
 
     /// Changes a value's expiry time. Returns `nil` if the key is absent.
     ///
-    /// Without `ttl` or `expiresAt`, this applies the bucket's default TTL. In a `siblings` bucket
-    /// it rewrites the values, which outdates earlier contexts.
+    /// Without `ttl` or `expiresAt`, this applies the bucket's default TTL.
     ///
-    /// - Throws: ``AnnuletError`` of kind `invalidInput` if neither the call nor the bucket has a
-    ///   TTL.
+    /// - Throws: ``AnnuletError`` of kind `invalidInput` in a `siblings` bucket, or if neither the
+    ///   call nor the bucket has a TTL.
     @discardableResult
     public func touch(
         _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, level: Level? = nil,

@@ -228,8 +228,8 @@ impl Replies for Records {
     }
 }
 
-/// The context for the read that precedes a delete or a touch: at `quorum`, or at the write's own
-/// level if that asks more replicas.
+/// The context for the read that precedes a delete: at `quorum`, or at the delete's own level if
+/// that asks more replicas.
 ///
 /// # Errors
 /// `InvalidInput` if the write's level needs more replicas than exist.

@@ -485,7 +485,6 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
             "increment_declined",
         ],
     ),
-    ("call", &["siblings_touch", "siblings_touch_closed"]),
     ("features", &["level_rising", "deep_leaf_listed"]),
     ("members", &["decommission_cancelled"]),
 ];

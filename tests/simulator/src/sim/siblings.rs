@@ -54,7 +54,6 @@ impl World {
         match app_call.action {
             Action::Get => read(start, false).map(Machine::GetSiblings),
             Action::Exists => read(start, true).map(Machine::ExistsSiblings),
-            Action::Renew { touch } => self.make_renewal(touch, start, op),
             Action::Put { bytes, ttl_ms } => {
                 let value = value_of(op, bytes);
                 let core = &self.clients[client].core;
@@ -160,7 +159,6 @@ impl World {
         self.check(checked);
         let context = done.context.clone();
         let seen = self.oracle.causal.seen_by(&all);
-        self.begin_renewal(client, op, &app_call, done, seen.clone());
         self.remember(key, Memory { context, seen });
     }
 
@@ -186,7 +184,6 @@ impl World {
             seen: self.oracle.causal.seen_before(op),
         };
         self.session_saw_siblings(client, key, &done.record, level, news);
-        self.continue_renewal(client, &app_call, &done.record);
         match done.context {
             Some(context) => {
                 let seen = self.oracle.causal.seen_after(op);

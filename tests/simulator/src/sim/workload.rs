@@ -45,10 +45,6 @@ pub(crate) enum Action {
     Touch {
         ttl_ms: Option<u64>,
     },
-    /// The next write of a touch of siblings.
-    Renew {
-        touch: u64,
-    },
     /// A scan of this partition.
     Scan {
         partition: u32,
@@ -161,7 +157,7 @@ impl World {
             },
         };
         let action = match action {
-            // A touch of siblings begins with a read: see `renewals`.
+            // The client refuses a touch of siblings.
             Action::Touch { .. } if bucket.mode == Mode::Siblings => Action::Get,
             action => action,
         };
@@ -317,9 +313,7 @@ impl World {
         let machine = match app_call.action {
             Action::Get => read(start, false).map(Machine::Get),
             Action::Exists => read(start, true).map(Machine::Exists),
-            Action::Delete | Action::Scan { .. } | Action::Strong(_) | Action::Renew { .. } => {
-                write(None, None)
-            }
+            Action::Delete | Action::Scan { .. } | Action::Strong(_) => write(None, None),
             Action::Touch { ttl_ms } => {
                 let now_ms = core.clock.corrected_ms(now);
                 let at_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
@@ -366,7 +360,7 @@ impl World {
             Action::Get => "get",
             Action::Exists => "exists",
             Action::Delete => "delete",
-            Action::Touch { .. } | Action::Renew { .. } => "touch",
+            Action::Touch { .. } => "touch",
             Action::Scan { .. } => "scan",
             Action::Put { bytes, .. } if bytes > 4096 => "large_put",
             Action::Put {

@@ -13,7 +13,6 @@ use super::oracle::{KeyId, Oracle};
 use super::probe::Probe;
 use super::purges::Settling;
 use super::queue::Queue;
-use super::renewals::Renewing;
 use super::scenario::{Micros, Scenario};
 use super::server::{Return, Server};
 use super::sessions::Steps;
@@ -207,8 +206,6 @@ pub(crate) struct World {
     pub(crate) unrecoverable: BTreeSet<KeyId>,
     /// The contexts that applications remember for `siblings` keys.
     pub(crate) remembered: BTreeMap<KeyId, Vec<Memory>>,
-    /// Touches of siblings, by the number of their read.
-    pub(crate) renewals: BTreeMap<u64, Renewing>,
     /// The operations on `strong` buckets, and their results.
     pub(crate) histories: Histories,
     pub(crate) locks: Locks,
@@ -275,7 +272,6 @@ impl World {
             operations_begun: 0,
             unrecoverable: BTreeSet::new(),
             remembered: BTreeMap::new(),
-            renewals: BTreeMap::new(),
             histories: Histories::default(),
             locks: Locks::default(),
             steps: BTreeMap::new(),

@@ -56,17 +56,6 @@ fn directed_scenarios_violate_no_invariant() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn long_tier_a_touch_of_many_siblings_ends_before_replicas_are_compared() {
-    let options = Options {
-        repair: true,
-        ..Options::PLAIN
-    };
-    let violation = run(454_616_454, options).err();
-    assert_eq!(violation.map(|violation| violation.oracle), None);
-}
-
-#[test]
 fn a_seed_with_repair_replays_exactly() {
     SEEDS.check_determinism(&[1, 17]);
 }

@@ -107,7 +107,9 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
             bucket.delete(format!("k{number}")).await.unwrap();
         }
         let ttl = Ttl::After(Duration::from_secs(86_400));
-        bucket.touch("k50", ttl).await.unwrap();
+        if bucket.name() != "b-siblings" {
+            bucket.touch("k50", ttl).await.unwrap();
+        }
     }
     for node in 0..3 {
         let purged =

@@ -251,7 +251,17 @@ async fn long_tier_a_session_outlives_the_grace_and_reaches_a_new_replica() {
             .iter()
             .flat_map(|b| keys(0..10).map(move |key| (b, key)))
         {
-            assert!(bucket.touch(key, ttl).await.unwrap().is_some());
+            if bucket.name() == "renewed-lww" {
+                assert!(bucket.touch(key, ttl).await.unwrap().is_some());
+                continue;
+            }
+            let entry = bucket.get(&key).await.unwrap().unwrap();
+            let options = WriteOptions {
+                ttl,
+                context: Some(entry.context),
+                ..WriteOptions::default()
+            };
+            bucket.put_with(key, entry.value, &options).await.unwrap();
         }
     };
     until_within(PURGE_TIMEOUT, "the purge", async || {

@@ -77,16 +77,26 @@ async fn check_life_cycle(cluster: &Cluster, name: &str, value_bytes: usize) {
     };
     check("start").await;
     idle(&watcher).await;
-    bucket.touch_with(key, &ttl(600)).await.unwrap();
+    let renew = async |seconds| {
+        if name != "carts" {
+            return drop(bucket.touch_with(key, &ttl(seconds)).await.unwrap());
+        }
+        let options = WriteOptions {
+            context: bucket.get(key).await.unwrap().map(|entry| entry.context),
+            ..ttl(seconds)
+        };
+        bucket.put_with(key, value.clone(), &options).await.unwrap();
+    };
+    renew(600).await;
     check("renewal").await;
     bucket.put(key, value.clone()).await.unwrap();
     check("write").await;
     idle(&watcher).await;
     bucket.delete(key).await.unwrap();
     check("delete").await;
-    bucket.put(key, value).await.unwrap();
+    bucket.put(key, value.clone()).await.unwrap();
     check("new write").await;
-    bucket.touch_with(key, &ttl(2)).await.unwrap();
+    renew(2).await;
     while let Some(entry) = state(&watch).await.unwrap() {
         assert!(entry.expires_at_ms.is_some());
     }
