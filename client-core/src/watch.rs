@@ -110,8 +110,8 @@ impl Watch {
     ///
     /// # Errors
     /// An error ends the watch: `InvalidInput` for an invalid key or level or a missing or deleted
-    /// bucket, `Unauthorized` if the certificate may not read the bucket, `Closed` if the client is
-    /// closed, and `Overloaded` if the client already has 100,000 watches in the bucket.
+    /// bucket, `Unauthorized` if the certificate does not cover the bucket, `Closed` if the client
+    /// is closed, and `Overloaded` if the client already has 100,000 watches in the bucket.
     pub async fn next(&self) -> Option<Result<WatchEvent>> {
         loop {
             let notified = self.mailbox.changed.notified();

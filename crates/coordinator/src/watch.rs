@@ -10,7 +10,7 @@ mod gaps;
 mod progress;
 
 use crate::client::Home;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Reason, Result};
 use crate::policy::retry::mix;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::KeyHash;
@@ -481,7 +481,7 @@ impl Key {
         let large = self.large.take();
         let found = match result {
             Ok(found) => found,
-            Err(error) if is_final(error.kind()) => {
+            Err(error) if is_final(error) => {
                 return (self.events(|_| Some(Yield::End(error.clone()))), None);
             }
             Err(error) if had_failed => return (self.events(|w| w.handle_outage(error)), None),
@@ -528,9 +528,11 @@ fn nodes_of(view: &View, name: &str) -> Vec<NodeId> {
     nodes.filter(may_store).take(FEEDS_MAX + 1).collect()
 }
 
-fn is_final(kind: ErrorKind) -> bool {
-    match kind {
-        ErrorKind::InvalidInput | ErrorKind::Unauthorized | ErrorKind::Closed => true,
+fn is_final(error: &Error) -> bool {
+    match error.kind() {
+        ErrorKind::InvalidInput | ErrorKind::Closed => true,
+        // The client reloads a certificate that has expired or was revoked.
+        ErrorKind::Unauthorized => error.reason() == Some(Reason::OutOfScope),
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => false,
         ErrorKind::Conflict | ErrorKind::Internal => false,
     }

@@ -35,7 +35,8 @@ pub enum Yield {
 pub(super) struct Progress {
     /// The bucket's number, and the last state with the newest position seen.
     last: Option<(u32, State)>,
-    is_unavailable: bool,
+    /// The kind of error that it has reported since that state.
+    outage: Option<ErrorKind>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -110,7 +111,7 @@ impl Progress {
     pub(super) fn handle_state(&mut self, state: &State, bucket: u32, name: &str) -> Option<Yield> {
         let Some((last_bucket, last)) = &mut self.last else {
             self.last = Some((bucket, state.clone()));
-            self.is_unavailable = false;
+            self.outage = None;
             return Some(Yield::State);
         };
         if *last_bucket != bucket {
@@ -126,17 +127,25 @@ impl Progress {
                        write the key again, or start a new watch";
             return self.handle_outage(&Error::new(ErrorKind::Unavailable, why));
         }
-        (std::mem::take(&mut self.is_unavailable) || has_changed).then_some(Yield::State)
+        (self.outage.take().is_some() || has_changed).then_some(Yield::State)
     }
 
     pub(super) fn handle_outage(&mut self, error: &Error) -> Option<Yield> {
-        let was_notified = std::mem::replace(&mut self.is_unavailable, true);
-        (!was_notified).then(|| Yield::Unavailable(error.clone()))
+        // A refused certificate needs an operator, so an earlier error must not hide it.
+        let is_refused = error.kind() == ErrorKind::Unauthorized;
+        if self
+            .outage
+            .is_some_and(|kind| kind == error.kind() || !is_refused)
+        {
+            return None;
+        }
+        self.outage = Some(error.kind());
+        Some(Yield::Unavailable(error.clone()))
     }
 
     /// Whether the watch's last event was a state.
     pub(super) fn is_current(&self) -> bool {
-        self.last.is_some() && !self.is_unavailable
+        self.last.is_some() && self.outage.is_none()
     }
 }
 

@@ -3,7 +3,6 @@
 mod order;
 
 use super::*;
-use crate::error::Error;
 use crate::read::ReadDone;
 use crate::testing::{BUCKET, joint_view, record, regional_view, view, wide_view};
 use annulet_protocol::watch::{Cursor, KEYS_MAX};

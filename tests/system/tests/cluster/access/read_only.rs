@@ -1,8 +1,8 @@
 //! Reads by a read-only client that an ordinary client would complete with a write.
 
-use super::{client, revoke, send, start};
+use super::{client, issue, revoke, send, start};
 use crate::primitives::watch::{idle, state};
-use annulet::{Client, ErrorKind, Level, ScanOptions, Ttl, WriteOptions};
+use annulet::{Client, ErrorKind, Level, ScanOptions, Ttl, WatchEvent, WriteOptions};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Answer, Operation, Read, Source, Write};
@@ -12,7 +12,7 @@ use annulet_protocol::siblings::message::AssignDot;
 use annulet_protocol::siblings::{self, Siblings};
 use annulet_protocol::timestamp::Stamp;
 use annulet_tests::cluster::calls::{read_at, until};
-use annulet_tests::cluster::{Cluster, wire};
+use annulet_tests::cluster::{Cluster, TIMEOUT, wire};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -237,7 +237,7 @@ async fn reads_of_continuously_written_keys_are_monotonic(frames: bool) {
     expect_no_records_sent(&cluster, 3).await;
 }
 
-async fn a_watch_needs_only_read_access_and_ends_without_it(frames: bool) {
+async fn a_watch_needs_only_read_access_and_outlasts_a_revocation(frames: bool) {
     let cluster = start(frames).await;
     let reader = client(&cluster, "reader", "client --read default --read strong").await;
     let [flag, lease, foreign] =
@@ -263,7 +263,15 @@ async fn a_watch_needs_only_read_access_and_ends_without_it(frames: bool) {
     strong.put_with("k", "brief", &brief).await.unwrap();
     while state(&lease).await.unwrap().is_some() {}
     revoke(&cluster, "reader");
-    assert_eq!(state(&lease).await, Err(ErrorKind::Unauthorized));
+    let next = async || {
+        let event = tokio::time::timeout(4 * TIMEOUT, lease.next()).await;
+        event.unwrap().unwrap().unwrap()
+    };
+    let refused = ErrorKind::Unauthorized;
+    while !matches!(next().await, WatchEvent::Unavailable(error) if error.kind() == refused) {}
+    strong.put("k", "later").await.unwrap();
+    issue(&cluster, "reader", "client --read strong --force");
+    while !matches!(next().await, WatchEvent::Value(entry) if entry.value == "later") {}
 }
 
 on_both_transports!(
@@ -273,5 +281,5 @@ on_both_transports!(
     an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent,
     a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down,
     reads_of_continuously_written_keys_are_monotonic,
-    a_watch_needs_only_read_access_and_ends_without_it,
+    a_watch_needs_only_read_access_and_outlasts_a_revocation,
 );
