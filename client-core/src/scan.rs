@@ -245,6 +245,8 @@ pub struct Scan {
     page_bytes: usize,
     /// The hash seed by which `position` is ordered, once a part has been read.
     seed: Option<u64>,
+    /// See [`Scan::with_expired`].
+    lists_expired: bool,
 }
 
 /// A request in flight for one part.
@@ -294,7 +296,14 @@ impl Scan {
             page: Vec::new(),
             page_bytes: 0,
             seed: None,
+            lists_expired: false,
         })
+    }
+
+    /// Also lists the keys that may still hold an expired value, with an empty version.
+    pub(crate) fn with_expired(mut self) -> Self {
+        self.lists_expired = true;
+        self
     }
 
     /// Ends the scan after the keys with this hash. For backups; not stable.
@@ -479,7 +488,13 @@ impl Scan {
         }
         let after = std::mem::replace(&mut self.position, done.cursor.clone());
         let after = after.unwrap_or_default();
-        self.part = self.bucket.part(after, done, &self.options);
+        // At time 0, no value has expired.
+        let now_ms = if self.lists_expired {
+            0
+        } else {
+            self.bucket.judged_ms()
+        };
+        self.part = self.bucket.part(after, done, now_ms, &self.options);
         let is_past_end = |cursor: &Bytes| scan::position(cursor) > self.last_hash;
         if self.position.as_ref().is_none_or(is_past_end) {
             self.position = None;
@@ -561,18 +576,27 @@ impl Scan {
 
     /// The entry of a key, if there is one.
     async fn read(&self, found: Found) -> Result<Option<ScanEntry>> {
+        let expired = |key| {
+            self.lists_expired.then(|| ScanEntry {
+                key,
+                ..ScanEntry::default()
+            })
+        };
         let key = match found {
             Found::Whole(Scanned { key, head, value }) => {
                 // It may have expired since its part arrived.
-                let live = head.is_live(self.bucket.judged_ms());
-                return Ok(live.then(|| ScanEntry::of(key, &head, value)));
+                if !head.is_live(self.bucket.judged_ms()) {
+                    return Ok(expired(key));
+                }
+                return Ok(Some(ScanEntry::of(key, &head, value)));
             }
             Found::Gone(..) => return Ok(None),
             Found::Unread(key) => key,
         };
         let reading = self.reading();
         let keys_only = self.options.keys_only;
-        self.bucket.read_scanned(key, &reading, keys_only).await
+        let read = self.bucket.read_scanned(key.clone(), &reading, keys_only);
+        Ok(read.await?.or_else(|| expired(key)))
     }
 
     fn reading(&self) -> ReadOptions {

@@ -94,7 +94,8 @@ impl Bucket {
         Ok(done.written.is_some() || done.superseded)
     }
 
-    /// Deletes every key that starts with `prefix`, and returns how many it found.
+    /// Deletes every key that starts with `prefix`, and returns how many had a value. It also
+    /// deletes expired values, which the nodes may still store.
     ///
     /// **This is not atomic.** It scans the bucket and deletes page by page, so keys written
     /// meanwhile may survive. The servers read all keys of the bucket.
@@ -211,14 +212,15 @@ impl Bucket {
         };
         let mut outcome = Outcome::NotApplied;
         let deleted = async {
-            let mut scan = self.scan(scanning)?;
+            let mut scan = self.scan(scanning)?.with_expired();
             let mut deleted = 0;
             while let Some(page) = scan.next_page().await? {
                 outcome = Outcome::Unknown;
+                let live = page.entries.iter().filter(|one| !one.version.is_empty());
+                deleted += live.count() as u64;
                 let keys = page.entries.into_iter().map(|entry| entry.key);
                 for result in self.multi_delete_with(keys, &deleting).await {
                     result?;
-                    deleted += 1;
                 }
             }
             Ok::<_, Error>(deleted)

@@ -136,14 +136,14 @@ impl Bucket {
     }
 
     /// Builds the part after a cursor from a page and the keys that the session has seen.
-    pub(crate) fn part(&self, after: Bytes, done: ScanDone, options: &ScanOptions) -> Part {
-        let part = Part::new(
-            &self.view(),
-            after,
-            done,
-            self.judged_ms(),
-            options.keys_only,
-        );
+    pub(crate) fn part(
+        &self,
+        after: Bytes,
+        done: ScanDone,
+        now_ms: u64,
+        options: &ScanOptions,
+    ) -> Part {
+        let part = Part::new(&self.view(), after, done, now_ms, options.keys_only);
         let mut part = part.with_prefix(options.prefix.clone());
         match self.session {
             Some(_) => self.apply_session(&mut part),

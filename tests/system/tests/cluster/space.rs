@@ -1,7 +1,7 @@
 //! A real node reclaims disk space in the background, and immediately on request.
 
-use annulet::{Bucket, ErrorKind};
-use annulet_tests::cluster::calls::until_within;
+use annulet::{Bucket, BucketOptions, ErrorKind, Mode, Ttl, WriteOptions};
+use annulet_tests::cluster::calls::{until, until_within};
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use std::ops::Range;
@@ -60,6 +60,38 @@ fn used(cluster: &Cluster) -> u64 {
     let files = std::fs::read_dir(cluster.data(0).join("store")).unwrap();
     let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
     sizes.sum()
+}
+
+#[tokio::test]
+async fn a_compaction_after_delete_prefix_leaves_no_expired_value() {
+    let cluster = Cluster::start(1).await;
+    let admin = cluster.admin().await;
+    let secret = value(1, 256);
+    let is_stored = || {
+        let files = std::fs::read_dir(cluster.data(0).join("store")).unwrap();
+        let mut files = files.filter_map(|file| std::fs::read(file.ok()?.path()).ok());
+        files.any(|file| file.windows(16).any(|part| part == &secret[100..116]))
+    };
+    let brief = WriteOptions {
+        ttl: Ttl::After(Duration::from_millis(200)),
+        ..WriteOptions::default()
+    };
+    for mode in [Mode::Lww, Mode::Siblings] {
+        let options = BucketOptions {
+            replicas: 1,
+            ..BucketOptions::new(mode)
+        };
+        let bucket = admin.bucket(format!("files-{mode}"));
+        admin.create_bucket(bucket.name(), &options).await.unwrap();
+        bucket.put("ada/1", "live").await.unwrap();
+        let put = bucket.put_with("ada/2", secret.clone(), &brief);
+        put.await.unwrap();
+        assert!(is_stored(), "{mode}");
+        until("expiry", async || !bucket.exists("ada/2").await.unwrap()).await;
+        assert_eq!(bucket.delete_prefix("ada/").await, Ok(1));
+        admin.compact(admin.view().members[0].id).await.unwrap();
+        assert!(!is_stored(), "{mode}");
+    }
 }
 
 #[tokio::test]
