@@ -1,4 +1,5 @@
-//! `If-Match` and `If-None-Match`, as in RFC 9110.
+//! `If-Match` and `If-None-Match`, as in RFC 9110, except that a weak tag counts as the strong one.
+//! Compressing proxies weaken tags, and a tag names the stored version in any encoding.
 
 use crate::reply::Refusal;
 use annulet_protocol::ballot::Ballot;
@@ -19,12 +20,7 @@ pub(crate) enum Expected {
 
 enum Tags {
     Any,
-    List(Vec<Tag>),
-}
-
-struct Tag {
-    version: String,
-    is_weak: bool,
+    List(Vec<String>),
 }
 
 impl Conditions {
@@ -41,13 +37,13 @@ impl Conditions {
 
     /// Whether `If-Match` is absent or holds. `current` is `None` for a key without a value.
     pub(crate) fn match_holds(&self, current: Option<&str>) -> bool {
-        let holds = |tags: &Tags| tags.contain(current, |tag| !tag.is_weak);
+        let holds = |tags: &Tags| tags.contain(current);
         self.if_match.as_ref().is_none_or(holds)
     }
 
     /// Whether `If-None-Match` is absent or holds.
     pub(crate) fn none_match_holds(&self, current: Option<&str>) -> bool {
-        let holds = |tags: &Tags| !tags.contain(current, |_| true);
+        let holds = |tags: &Tags| !tags.contain(current);
         self.if_none_match.as_ref().is_none_or(holds)
     }
 
@@ -56,12 +52,11 @@ impl Conditions {
         match (&self.if_match, &self.if_none_match) {
             (None, Some(Tags::Any)) => Some(Expected::Absent),
             (Some(Tags::List(tags)), None) => {
-                let [Tag { version, is_weak }] = &tags[..] else {
+                let [version] = &tags[..] else {
                     return None;
                 };
                 let ballot = version.parse::<Ballot>().ok()?;
-                (!is_weak && ballot.to_string() == *version)
-                    .then(|| Expected::Version(version.clone()))
+                (ballot.to_string() == *version).then(|| Expected::Version(version.clone()))
             }
             _ => None,
         }
@@ -87,26 +82,24 @@ impl Tags {
         }
     }
 
-    fn contain(&self, current: Option<&str>, counts: impl Fn(&Tag) -> bool) -> bool {
+    fn contain(&self, current: Option<&str>) -> bool {
         current.is_some_and(|current| match self {
             Self::Any => true,
-            Self::List(tags) => tags.iter().any(|tag| tag.version == current && counts(tag)),
+            Self::List(tags) => tags.iter().any(|tag| tag == current),
         })
     }
 }
 
-fn list(mut text: &str) -> Option<Vec<Tag>> {
+fn list(mut text: &str) -> Option<Vec<String>> {
     let mut tags = Vec::new();
     loop {
         text = text.trim_start_matches([' ', '\t', ',']);
         if text.is_empty() {
             return Some(tags);
         }
-        let weak = text.strip_prefix("W/");
-        let (version, rest) = weak.unwrap_or(text).strip_prefix('"')?.split_once('"')?;
-        let version = version.to_owned();
-        let is_weak = weak.is_some();
-        tags.push(Tag { version, is_weak });
+        let quoted = text.strip_prefix("W/").unwrap_or(text);
+        let (version, rest) = quoted.strip_prefix('"')?.split_once('"')?;
+        tags.push(version.to_owned());
         text = rest;
     }
 }
@@ -120,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn if_match_compares_strongly_and_if_none_match_weakly() {
+    fn both_conditions_compare_tags_weakly() {
         let check = |value, current, expected: (bool, bool)| {
             let matches = parse(IF_MATCH, value).unwrap().match_holds(current);
             let none = parse(IF_NONE_MATCH, value).unwrap();
@@ -135,7 +128,7 @@ mod tests {
         check(r#""a""#, None, (false, true));
         check(r#""a,b", "c""#, Some("a"), (false, true));
         check(r#""b" , "a""#, Some("a"), (true, false));
-        check(r#"W/"a""#, Some("a"), (false, false));
+        check(r#"W/"a""#, Some("a"), (true, false));
     }
 
     #[test]

@@ -224,8 +224,8 @@ fn conditions_are_atomic(gateway: &Gateway) {
     let first = put("If-None-Match: *");
     call("PUT", "If-None-Match: *").expect(412);
     call("DELETE", "If-None-Match: *").expect(412);
-    let second = put(&format!("If-Match: {first}"));
-    for stale in [&first, &format!("W/{second}"), "\"other\""] {
+    let second = put(&format!("If-Match: W/{first}"));
+    for stale in [&first, &format!("W/{first}"), "\"other\""] {
         call("PUT", &format!("If-Match: {stale}")).expect(412);
         call("DELETE", &format!("If-Match: {stale}")).expect(412);
     }
