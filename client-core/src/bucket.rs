@@ -622,6 +622,8 @@ pub(crate) struct Read {
     pub(crate) live: Option<Live>,
     /// In an `lww` bucket, the newest timestamp, also of a tombstone or an expired value.
     stamp: Option<Stamp>,
+    /// The value's length, if the replicas have reported it.
+    length: Option<u32>,
 }
 
 /// The metadata of an unexpired value.
@@ -630,13 +632,24 @@ pub(crate) struct Live {
     pub(crate) expires_at_ms: Option<u64>,
 }
 
-fn found(ReadDone { head, value, live }: ReadDone) -> Read {
+fn found(done: ReadDone) -> Read {
+    let ReadDone {
+        head,
+        value,
+        live,
+        length,
+    } = done;
     let live = head.filter(|_| live).map(|head| Live {
         version: head.version.to_string(),
         expires_at_ms: expires_at_ms(&head),
     });
     let stamp = head.map(|head| head.version.stamp);
-    Read { value, live, stamp }
+    Read {
+        value,
+        live,
+        stamp,
+        length,
+    }
 }
 
 fn written(done: &WriteDone) -> Written {

@@ -5,7 +5,7 @@
 
 use crate::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
 use crate::permits::{Permit, Permits};
-use annulet::{Bucket, Client, Entry, Error, ErrorKind, ReadOptions, Result, Update};
+use annulet::{Bucket, Client, Entry, Error, ErrorKind, Mode, ReadOptions, Result, Update};
 use annulet_protocol::codec::merged_bytes_max;
 use std::time::Duration;
 
@@ -52,6 +52,25 @@ impl Reads {
         Ok(entry.map(|entry| (entry, memory)))
     }
 
+    /// Like [`Self::get`], but returns the value's length in its place if that spares reading it.
+    pub(crate) async fn head(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<(Entry, Reservation, Option<u32>)>> {
+        // Only the values of siblings tell whether they can be merged.
+        if bucket.mode().await? != Mode::Siblings {
+            let _admitted = self.admit(&self.small, bucket).await?;
+            let head = bucket.head(key, options).await?;
+            if head.as_ref().is_none_or(|(_, length)| length.is_some()) {
+                return Ok(head.map(|(entry, length)| (entry, self.budget.empty(), length)));
+            }
+        }
+        let found = self.get(bucket, key, options).await?;
+        Ok(found.map(|(entry, memory)| (entry, memory, None)))
+    }
+
     /// Like [`Self::get`], for the read of a compare-and-set loop.
     pub(crate) async fn get_for_update(
         &self,
@@ -68,7 +87,10 @@ impl Reads {
         options: &ReadOptions,
     ) -> Result<Option<String>> {
         let _admitted = self.admit(&self.small, bucket).await?;
-        Ok(bucket.head(key, options).await?.map(|head| head.version))
+        Ok(bucket
+            .head(key, options)
+            .await?
+            .map(|(head, _)| head.version))
     }
 
     /// A page's size is unknown until it is in memory, so the number of listings is limited.

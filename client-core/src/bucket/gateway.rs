@@ -1,8 +1,8 @@
 //! Calls that only the gateway makes. They are not a stable API.
 
-use super::Bucket;
 use super::route::Kind;
 use super::route::kinds::LimitedRead;
+use super::{Bucket, Read, plain_entry};
 use crate::options::{Entry, ReadOptions, WriteOptions};
 use annulet_coordinator::Result;
 use annulet_coordinator::strong::Task;
@@ -34,18 +34,23 @@ impl Bucket {
     }
 
     /// The version and expiry time of a key in an `lww` or `strong` bucket, with an empty value.
+    /// Also returns the value's length, if the replicas report it.
     #[doc(hidden)]
-    pub async fn head(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Entry>> {
+    pub async fn head(
+        &self,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<(Entry, Option<u32>)>> {
         let key = &Bytes::copy_from_slice(key);
         let attempt = |timeout| async move {
             let options = options.with_timeout(timeout);
             let mut start = self.begin_read(key.clone(), &options).await?;
+            start.wants_length = true;
             let paced = self.pace_read(&mut start, timeout, 1).await?;
             let read = self.run_read(start, &options, true).await;
             paced.finish(&read, 0);
-            Ok(read?
-                .live
-                .map(|live| super::plain_entry(Bytes::new(), live)))
+            let Read { live, length, .. } = read?;
+            Ok(live.map(|live| (plain_entry(Bytes::new(), live), length)))
         };
         self.retrying(Side::Read, options.timeout, attempt).await
     }

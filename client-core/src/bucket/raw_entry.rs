@@ -25,7 +25,11 @@ pub enum RawEntry {
 
 impl RawEntry {
     /// Converts a last-write-wins record; `None` if it has no live value.
-    pub(super) fn of(ReadDone { head, value, live }: ReadDone) -> Option<Self> {
+    pub(super) fn of(
+        ReadDone {
+            head, value, live, ..
+        }: ReadDone,
+    ) -> Option<Self> {
         let (head, value) = head.zip(value).filter(|_| live)?;
         Some(Self::Plain {
             value,

@@ -280,6 +280,7 @@ impl Bucket {
             value,
             live,
             stamp: None,
+            length: done.head.map(|head| head.length),
         })
     }
 

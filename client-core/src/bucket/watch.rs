@@ -147,6 +147,7 @@ impl Bucket {
                         value,
                         live,
                         stamp: None,
+                        length: None,
                     }),
                 ))
             }

@@ -400,6 +400,7 @@ impl Core {
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
             read_bytes_max: None,
+            wants_length: false,
             began_ms: now.mono_ms,
             place,
             key: Bytes::new(),

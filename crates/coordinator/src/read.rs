@@ -59,6 +59,8 @@ pub struct ReadDone {
     pub value: Option<Bytes>,
     /// Whether the key has a value that is not expired.
     pub live: bool,
+    /// See [`OpContext::wants_length`]. `None` if no replica with the newest version reported it.
+    pub length: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -186,6 +186,29 @@ pub struct Read {
     /// Also look in the node's hints, whether or not it is a replica of the key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub hinted: bool,
+    /// In an `lww` bucket, answer with [`Answer::FoundLength`] in place of a header.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub with_length: bool,
+}
+
+/// A record's header and the length of its value.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FoundLength {
+    /// The header.
+    pub head: Head,
+    /// The length in bytes; 0 for a tombstone, or if the expired value was dropped.
+    pub length: u32,
+}
+
+impl Answer {
+    /// The header of the `lww` record that a read has found.
+    pub fn head(&self) -> Option<&Head> {
+        match self {
+            Self::Found(Record { head, .. }) | Self::FoundHead(head) => Some(head),
+            Self::FoundLength(found) => Some(&found.head),
+            _ => None,
+        }
+    }
 }
 
 impl Read {
@@ -197,6 +220,7 @@ impl Read {
             head_only: false,
             value_bytes_max: None,
             hinted: false,
+            with_length: false,
         }
     }
 }
@@ -310,6 +334,8 @@ tagged! {
         Found(Record) = "found",
         /// The stored record's header, without the value.
         FoundHead(Head) = "found_head",
+        /// The same with the value's length, only for a read that asks for it.
+        FoundLength(Box<FoundLength>) = "found_length",
         /// Nothing is stored.
         Absent(Absent) = "absent",
         /// `Found`, `FoundHead`, `Absent` or a refusal for each key of a batch.

@@ -56,7 +56,7 @@ use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::{
-    Absent, Answer, Read, Refusal, RefusalKind, Source, Write, Written,
+    Absent, Answer, FoundLength, Read, Refusal, RefusalKind, Source, Write, Written,
 };
 use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::record::{Corruption, Head, Kind, Record};
@@ -659,16 +659,22 @@ fn answer_read(
         let most = read.value_bytes_max.map(u64::from);
         read.head_only || most.is_some_and(|most| bytes > most)
     };
+    let header = |head, bytes: u64| match bytes.try_into() {
+        Ok(length) if read.with_length => {
+            Answer::FoundLength(Box::new(FoundLength { head, length }))
+        }
+        _ => Answer::FoundHead(head),
+    };
     match (hint.filter(fresher), stored) {
         (Some(record), _) if heads_only(record.value.len() as u64) => {
-            Answer::FoundHead(record.head)
+            header(record.head, record.value.len() as u64)
         }
         (Some(record), _) => Answer::Found(record),
         (None, None) => Answer::Absent(Absent { floor }),
         (None, Some(stored))
             if stored.value == StoredValue::Gone || heads_only(stored.value_bytes()) =>
         {
-            Answer::FoundHead(stored.head)
+            header(stored.head, stored.value_bytes())
         }
         (None, Some(stored)) => {
             let record = fetch_value(store, read.bucket, &read.key, storage_key, stored);

@@ -10,9 +10,9 @@ use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use http::StatusCode;
-use http::header::HeaderName;
+use http::header::{CONTENT_LENGTH, HeaderName};
 use http::request::Parts;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 impl Api {
@@ -29,7 +29,13 @@ impl Api {
             timeout: self.timeout,
         };
         let conditions = Conditions::parse(&request.headers)?;
-        let Some((entry, memory)) = self.reads.get(bucket, key, &options).await? else {
+        let found = if request.method == Method::HEAD {
+            Box::pin(self.reads.head(bucket, key, &options)).await?
+        } else {
+            let found = self.reads.get(bucket, key, &options).await?;
+            found.map(|(entry, memory)| (entry, memory, None))
+        };
+        let Some((entry, memory, length)) = found else {
             let why = "the key has no value";
             return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", why));
         };
@@ -44,7 +50,11 @@ impl Api {
             reply::empty(StatusCode::NOT_MODIFIED)
         } else {
             let body = memory.attach(entry.value);
-            reply::with_body(StatusCode::OK, "application/octet-stream", body)
+            let mut response = reply::with_body(StatusCode::OK, "application/octet-stream", body);
+            if let Some(length) = length {
+                reply::set(&mut response, CONTENT_LENGTH, length);
+            }
+            response
         };
         set_tag(&mut response, &tag);
         if let Some(at_ms) = entry.expires_at_ms {

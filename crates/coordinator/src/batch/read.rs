@@ -224,7 +224,16 @@ impl BatchRead {
         }
         let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
         let value = value.filter(|_| live);
-        self.give(index, Ok(ReadDone { head, value, live }), effects);
+        self.give(
+            index,
+            Ok(ReadDone {
+                head,
+                value,
+                live,
+                length: None,
+            }),
+            effects,
+        );
         if self.is_checked {
             self.keys[index].state = State::Checked(head.map(Box::new));
         }

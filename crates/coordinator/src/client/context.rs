@@ -53,6 +53,8 @@ pub struct OpContext {
     pub deadline_ms: u64,
     /// A get fails with [`Error::is_over_read_limit`] instead of fetching a longer value.
     pub read_bytes_max: Option<u32>,
+    /// A read of an `lww` record's header also asks for the length of its value.
+    pub wants_length: bool,
     /// The monotonic time at which `op` got its cluster time.
     pub(super) began_ms: u64,
     #[cfg(feature = "faults")]

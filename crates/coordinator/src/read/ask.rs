@@ -99,6 +99,7 @@ impl<S: Replies> Reading<S> {
         if self.phase == Phase::Ask && self.head_only {
             return Read {
                 head_only: true,
+                with_length: self.start.wants_length,
                 ..read
             };
         }

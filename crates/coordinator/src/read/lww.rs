@@ -5,7 +5,7 @@ use super::replies::{Replies, ReplyContext};
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, Operation, Source, Write};
+use annulet_protocol::message::{Answer, FoundLength, Operation, Source, Write};
 use annulet_protocol::record::{Head, Kind, Record, Version};
 use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
@@ -28,6 +28,8 @@ pub struct LwwReplies {
     floor: Stamp,
     /// A version that a replica still had when it was asked after that floor was known.
     confirmed: Option<Box<Version>>,
+    /// The lengths of the values that replicas have reported.
+    lengths: Vec<FoundLength>,
 }
 
 impl LwwReplies {
@@ -96,6 +98,10 @@ impl Replies for LwwReplies {
         let bucket = start.bucket().number;
         let key = &start.key;
         let head = match answer {
+            Answer::FoundLength(found) => {
+                self.lengths.push(*found);
+                return self.take(context, node, Answer::FoundHead(found.head));
+            }
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
                 if let (Err(corruption), true) = (sound, !fault!(core, ChecksumIgnored)) {
@@ -245,7 +251,14 @@ impl Replies for LwwReplies {
         let value = value.map(|record| record.value.clone());
         // A tombstone or expired record is not read again, so it may be from before the purge.
         let head = head.filter(|head| live || !self.predates_purged(head));
-        ReadDone { head, value, live }
+        let measured = self.lengths.iter().find(|one| Some(one.head) == head);
+        let length = measured.map(|one| one.length);
+        ReadDone {
+            head,
+            value,
+            live,
+            length,
+        }
     }
 }
 

@@ -167,6 +167,7 @@ impl World {
 fn lww(version: u64, expires_at_ms: Option<u64>, now_ms: u64) -> State {
     let head = record(version, expires_at_ms).head;
     State::of_lww(&ReadDone {
+        length: None,
         head: Some(head),
         value: None,
         live: head.is_live(now_ms),

@@ -10,7 +10,6 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{KEY_BYTES_MAX, SKEW_MS_MAX};
 use annulet_protocol::message::{Answer, Refusal, RefusalKind};
 use annulet_protocol::metadata::{generation_of, number_of};
-use annulet_protocol::record::Record;
 use annulet_ring::placement::replicas::ReplicaSet;
 
 /// A position in a bucket.
@@ -209,12 +208,10 @@ impl Replica {
 /// Passes only a record whose write began after this node started. No write that the node lost can
 /// have replaced it: losing one takes a reboot, which lasts longer than clocks may differ.
 pub(super) fn unless_stale(context: RequestContext<'_>, answer: Answer) -> Answer {
+    let since_start = context.started_ms..=context.now_ms + SKEW_MS_MAX;
+    let began_ms = answer.head().map(|head| head.op.first_sent_ms);
     match &answer {
-        Answer::Found(Record { head, .. }) | Answer::FoundHead(head)
-            if context.clock_trusted
-                && (context.started_ms..=context.now_ms + SKEW_MS_MAX)
-                    .contains(&head.op.first_sent_ms) =>
-        {
+        _ if context.clock_trusted && began_ms.is_some_and(|ms| since_start.contains(&ms)) => {
             answer
         }
         Answer::Refused(_) => answer,

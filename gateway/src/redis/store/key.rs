@@ -109,7 +109,7 @@ impl Target<'_> {
 
     pub(super) async fn head(&self, key: &[u8]) -> Result<Found> {
         let head = self.bucket.head(key, &ReadOptions::default()).await?;
-        Ok(head.map(|head| (head, self.store.budget.empty())))
+        Ok(head.map(|(head, _)| (head, self.store.budget.empty())))
     }
 
     /// Runs a strong write that needs no read. `None`: the compare-and-set loop has to run it.

@@ -264,7 +264,7 @@ impl World {
     fn record_answer(&mut self, answer: &Answer) {
         let name = match answer {
             Answer::Found(_) => "found",
-            Answer::FoundHead(_) => "found_head",
+            Answer::FoundHead(_) | Answer::FoundLength(_) => "found_head",
             Answer::FoundMany(found) if found.refusals.is_empty() => "found_many",
             Answer::FoundMany(_) => "found_some",
             Answer::Absent(_) => "absent",

@@ -609,6 +609,7 @@ mod tests {
         oracle.begin(2, key, needs(level, Side::Read));
         oracle.used_lists(2, since);
         let nothing = ReadDone {
+            length: None,
             head: None,
             value: None,
             live: false,

@@ -331,7 +331,12 @@ impl World {
         let value = shown.and_then(|entry| entry.value.clone());
         let without = value.is_none();
         let value = value.filter(|_| live);
-        let read = ReadDone { head, value, live };
+        let read = ReadDone {
+            head,
+            value,
+            live,
+            length: None,
+        };
         let at_ms = self.true_ms();
         self.oracle.read(number, &read, without, at_ms);
     }

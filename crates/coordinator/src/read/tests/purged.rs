@@ -42,7 +42,9 @@ fn a_version_older_than_the_purged_one_is_not_returned() {
     ];
     for answer in stale {
         for head_only in [false, true] {
-            let ReadDone { head, value, live } = read_during_purge(answer.clone(), head_only);
+            let ReadDone {
+                head, value, live, ..
+            } = read_during_purge(answer.clone(), head_only);
             assert_eq!((head, value, live), (None, None, false), "{answer:?}");
         }
     }

@@ -22,6 +22,7 @@ fn lww_history() -> Vec<State> {
             Stamp::at(WALL_MS + stamp_ms),
         ));
         State::of_lww(&ReadDone {
+            length: None,
             head: Some(head),
             value: None,
             live: head.is_live(60),
