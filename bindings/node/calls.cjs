@@ -7,7 +7,7 @@ const gets = require('./gets.cjs')
 const { log } = require('./log.cjs')
 const native = require('./native.cjs')
 const { Parcel } = require('./parcel.cjs')
-const { AnnuletError } = require('./values.cjs')
+const { error: readError } = require('./values.cjs').read
 
 /** Calls by the numbers of their operations, which are used again. */
 const pending = []
@@ -66,7 +66,7 @@ function deliver() {
     const call = pending[parcel.count()]
     // Read to its end before anything else happens: other results follow.
     const isDone = parcel.flag()
-    const shown = isDone ? call.show(parcel) : new AnnuletError(parcel)
+    const shown = isDone ? call.show(parcel) : readError(parcel)
     release(call)
     settle(call, isDone ? call.resolve : (error) => fail(call, error), shown)
   }
@@ -194,7 +194,7 @@ function shown(parts, show) {
 function given(parts, show) {
   return shown(parts, (parcel) => {
     if (parcel.flag()) return show(parcel)
-    throw new AnnuletError(parcel)
+    throw readError(parcel)
   })
 }
 

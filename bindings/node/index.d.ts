@@ -94,7 +94,8 @@ export declare class AnnuletError extends Error {
 export declare class Entry {
   private constructor()
   /**
-   * The value. If there are unmerged siblings, this is only the one written last.
+   * The value. If there are unmerged siblings, this throws a `Conflict`, as `text` and `json` do:
+   * read `siblings`, or use `Bucket.getMerged`.
    *
    * Short values share memory, as Node's pooled `Buffer`s do. Copy one with `new Uint8Array(value)`
    * before you transfer it, or pass it to a `ReadableStream` of type `bytes`, which transfers it.
@@ -102,7 +103,7 @@ export declare class Entry {
   readonly value: Buffer
   /** All concurrent values, in the same order for every reader. Without a conflict there is one. */
   readonly siblings: Buffer[]
-  /** Whether `value` is complete: the key has one value, or its siblings were merged. */
+  /** Whether there is a `value`: the key has only one, or its siblings were merged. */
   readonly isMerged: boolean
   /**
    * In a `siblings` bucket, pass this to the next write of the key to replace the values that were
@@ -171,7 +172,7 @@ export declare class ScanEntry {
   readonly value: Buffer
   /** All concurrent values, as in `Entry`. */
   readonly siblings: readonly Buffer[]
-  /** Whether `value` is complete, as in `Entry`. */
+  /** Whether there is a `value`, as in `Entry`. */
   readonly isMerged: boolean
   /** The opaque version of the value. */
   readonly version: string

@@ -12,21 +12,29 @@ function decoded(value) {
 
 /** An operation that failed: `code` says what to do, the message is for people. */
 class AnnuletError extends Error {
-  constructor(parcel) {
-    const code = parcel.text()
-    const message = parcel.text()
-    const outcome = parcel.maybe(text)
+  constructor(code, message, outcome = null, retryable = false, reason = null, opId = null) {
     super(outcome === null ? message : `${message} (outcome ${outcome})`)
     this.code = code
     this.outcome = outcome
-    this.retryable = parcel.flag()
-    this.reason = parcel.maybe(text)
-    this.opId = parcel.maybe(text)
+    this.retryable = retryable
+    this.reason = reason
+    this.opId = opId
   }
 
   get name() {
     return 'AnnuletError'
   }
+}
+
+/** Makes `value` throw, so that one sibling cannot pass for all of them. */
+function hideValue(entry) {
+  const why =
+    `the key has ${entry.siblings.length} unmerged values: read the entry's \`siblings\`, or ` +
+    'merge them with `getMerged`'
+  const get = () => {
+    throw new AnnuletError('Conflict', why)
+  }
+  Object.defineProperty(entry, 'value', { get, enumerable: false })
 }
 
 /** A value that was found. */
@@ -39,6 +47,7 @@ class Entry {
     const count = parcel.count()
     this.siblings = count === 0 ? [this.value] : parcel.several(count, bytes)
     this.context = parcel.bytes()
+    if (!this.isMerged) hideValue(this)
   }
 
   text() {
@@ -69,6 +78,7 @@ class ScanEntry {
     this.version = parcel.ascii()
     this.expiresAtMs = parcel.maybe(number)
     this.isMerged = parcel.flag()
+    if (!this.isMerged && this.value !== null) hideValue(this)
   }
 
   text() {
@@ -105,6 +115,11 @@ const nothing = () => undefined
 const number = (parcel) => parcel.number()
 const text = (parcel) => parcel.text()
 
+const error = (parcel) => {
+  const [code, message, outcome] = [parcel.text(), parcel.text(), parcel.maybe(text)]
+  const [retryable, reason, opId] = [parcel.flag(), parcel.maybe(text), parcel.maybe(text)]
+  return new AnnuletError(code, message, outcome, retryable, reason, opId)
+}
 const entry = (parcel) => new Entry(parcel)
 const scanEntry = (parcel) => new ScanEntry(parcel)
 const written = (parcel) => new Written(parcel)
@@ -130,14 +145,14 @@ const numberedPage = (parcel) => ({ number: parcel.count(), page: parcel.maybe(p
 const watchEvent = (parcel) => ({
   state: parcel.text(),
   entry: parcel.maybe(entry),
-  error: parcel.maybe(() => new AnnuletError(parcel)),
+  error: parcel.maybe(error),
 })
 
 /** What may not be there: `null`. */
 const maybe = (read) => (parcel) => parcel.maybe(read)
 const list = (read) => (parcel) => parcel.list(read)
 /** Several results, an error standing in its place. */
-const each = (read) => list((parcel) => (parcel.flag() ? read(parcel) : new AnnuletError(parcel)))
+const each = (read) => list((parcel) => (parcel.flag() ? read(parcel) : error(parcel)))
 
 module.exports = {
   AnnuletError,
@@ -153,6 +168,7 @@ module.exports = {
     counts: list(count),
     entries: each(maybe(entry)),
     entry: maybe(entry),
+    error,
     filled: entry,
     flag,
     handle,

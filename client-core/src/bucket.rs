@@ -32,7 +32,7 @@ pub(crate) mod route;
 mod scanning;
 mod siblings;
 mod strong;
-mod text;
+pub(crate) mod text;
 mod touch;
 mod update;
 mod watch;

@@ -255,7 +255,7 @@ pub enum Ttl {
 #[non_exhaustive]
 pub struct Entry {
     /// The value. If there are unmerged siblings, this is only the one written last, so check
-    /// `is_merged` or `siblings`.
+    /// `is_merged`, as [`Entry::text`] does.
     pub value: Bytes,
     /// Whether `value` is complete: the key has one value, or its siblings were merged.
     pub is_merged: bool,

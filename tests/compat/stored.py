@@ -111,10 +111,12 @@ def key_of(entry: dict[str, Any]) -> str:
 
 
 def describe(entry: sync.Entry | sync.ScanEntry) -> dict[str, Any]:
-    assert entry.value is not None
+    # Of unmerged siblings, only the entry's pickled fields show the one that was written last.
+    fields: Any = entry.__reduce__()[1]
+    value = fields[isinstance(entry, sync.ScanEntry)]
     return {
-        "value": show(entry.value),
-        "siblings": sorted(map(show, entry.siblings or [entry.value])),
+        "value": show(value),
+        "siblings": sorted(map(show, entry.siblings or [value])),
         "version": entry.version,
         "expires_at": entry.expires_at,
     }

@@ -49,6 +49,18 @@ test('every call that takes a value takes text', async () => {
   assert.equal((await carts.getMerged('text', (all) => all.sort().join('+'))).text(), 'a+b')
 })
 
+test('unmerged siblings have no value', async () => {
+  const carts = client.bucket('carts')
+  for (const item of ['milk', 'eggs']) await carts.putJson('unmerged', [item])
+  const scanned = (await carts.scanEntries({ prefix: 'unmerged' }).next()).value
+  for (const entry of [await carts.get('unmerged'), scanned]) {
+    assert.deepEqual({ ...entry }.siblings.map(String).sort(), ['["eggs"]', '["milk"]'])
+    for (const read of [() => entry.value, () => entry.text(), () => entry.json()]) {
+      assert.throws(read, { code: 'Conflict', message: /2 unmerged values/ })
+    }
+  }
+})
+
 test('entries of reads and scans decode text and JSON, and never replace bytes', async () => {
   await plain.putJson('decoded/json', { list: [1, null, '\ud800'] })
   await plain.put('decoded/text', 'not JSON')

@@ -4,7 +4,7 @@
 //! The classes' doc comments are the Python docstrings, which `tools/sync_stub.py` copies into the
 //! stubs.
 
-use crate::errors::exception;
+use crate::errors::{exception, py_error};
 use annulet::facade;
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
@@ -19,23 +19,26 @@ pub(crate) trait IntoPython: Send + 'static {
 }
 
 /// The value of a key, with its version and expiry time.
-#[pyclass(frozen, get_all, module = "annulet")]
+#[pyclass(frozen, module = "annulet")]
 pub(crate) struct Entry {
-    /// The value. If there are unmerged siblings, this is only the one written last, so
-    /// check `is_merged`.
     value: Py<PyBytes>,
     /// All concurrent values, in the same order for every reader. Without a conflict there
     /// is one.
+    #[pyo3(get)]
     siblings: Py<PyList>,
-    /// Whether `value` is complete: the key has one value, or its siblings were merged.
+    /// Whether there is a `value`: the key has only one, or its siblings were merged.
+    #[pyo3(get)]
     is_merged: bool,
     /// In a `siblings` bucket, pass this to the next write of the key to replace the values
     /// that were read. Empty in other buckets.
+    #[pyo3(get)]
     context: Py<PyBytes>,
     /// An opaque version, for `put_if_version` and `delete_if_version`. Two reads with the
     /// same version return the same value.
+    #[pyo3(get)]
     version: String,
     /// The expiry time in Unix seconds, or `None` if the value never expires.
+    #[pyo3(get)]
     expires_at: Option<f64>,
 }
 
@@ -55,19 +58,23 @@ pub(crate) struct Written {
 }
 
 /// A key and its value, from `Bucket.scan_entries`.
-#[pyclass(frozen, get_all, module = "annulet")]
+#[pyclass(frozen, module = "annulet")]
 pub(crate) struct ScanEntry {
     /// The key.
+    #[pyo3(get)]
     key: Py<PyBytes>,
-    /// The value, as in `Entry`.
     value: Option<Py<PyBytes>>,
     /// All concurrent values, as in `Entry`.
+    #[pyo3(get)]
     siblings: Vec<Py<PyBytes>>,
-    /// Whether `value` is complete, as in `Entry`.
+    /// Whether there is a `value`, as in `Entry`.
+    #[pyo3(get)]
     is_merged: bool,
     /// The opaque version of the value.
+    #[pyo3(get)]
     version: String,
     /// The expiry time in Unix seconds, or `None` if the value never expires.
+    #[pyo3(get)]
     expires_at: Option<f64>,
 }
 
@@ -217,9 +224,18 @@ impl Entry {
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
 
+    /// The value. If there are unmerged siblings, this raises `Conflict`, as `text` and `json`
+    /// do: read `siblings`, or use `Bucket.get_merged`.
+    #[getter]
+    fn value(&self, py: Python<'_>) -> PyResult<&Py<PyBytes>> {
+        let checked = facade::check_merged(self.is_merged, self.siblings.bind(py).len());
+        checked.map_err(|error| py_error(py, &error))?;
+        Ok(&self.value)
+    }
+
     /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
+        codec(py)?.call_method1(intern!(py, "decode_text"), (self.value(py)?,))
     }
 
     /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
@@ -230,7 +246,7 @@ impl Entry {
         py: Python<'py>,
         model: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value, model))
+        codec(py)?.call_method1(intern!(py, "decode_json"), (self.value(py)?, model))
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
@@ -309,9 +325,17 @@ impl ScanEntry {
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
 
+    /// The value, as in `Entry`.
+    #[getter]
+    fn value(&self, py: Python<'_>) -> PyResult<Option<&Py<PyBytes>>> {
+        let checked = facade::check_merged(self.is_merged, self.siblings.len());
+        checked.map_err(|error| py_error(py, &error))?;
+        Ok(self.value.as_ref())
+    }
+
     /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
+        codec(py)?.call_method1(intern!(py, "decode_text"), (self.value(py)?,))
     }
 
     /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
@@ -322,7 +346,7 @@ impl ScanEntry {
         py: Python<'py>,
         model: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value, model))
+        codec(py)?.call_method1(intern!(py, "decode_json"), (self.value(py)?, model))
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {

@@ -19,7 +19,8 @@ def client(profile: str) -> Iterator[Any]:
 
 
 def fields(result: object) -> dict[str, Any]:
-    found = {name: getattr(result, name) for name in dir(result) if not name.startswith("_")}
+    hidden = "_" if getattr(result, "is_merged", True) else ("_", "value")
+    found = {name: getattr(result, name) for name in dir(result) if not name.startswith(hidden)}
     return {name: value for name, value in found.items() if not callable(value)}
 
 
@@ -43,6 +44,17 @@ def test_every_result_type_can_be_pickled(client: Any) -> None:
             assert fields(again) == fields(result) != {}
             assert repr(again) == repr(result)
     assert all(again is annulet.DELETE for again in copies(annulet.DELETE))
+
+
+def test_unmerged_siblings_have_no_value(client: Any) -> None:
+    carts = client.bucket("carts")
+    for item in ("milk", "eggs"):
+        carts.put_json("unmerged", [item])
+    for entry in (carts.get("unmerged"), *carts.scan_entries(prefix="unmerged")):
+        assert sorted(entry.siblings) == [b'["eggs"]', b'["milk"]']
+        for read in (lambda one: one.value, type(entry).text, type(entry).json):
+            with pytest.raises(annulet.Conflict, match="2 unmerged values"):
+                read(entry)
 
 
 def test_a_policy_that_was_pickled_before_size_limits_has_none() -> None:

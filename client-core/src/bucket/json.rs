@@ -79,9 +79,9 @@ impl Entry {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is not JSON of this type.
+    /// `InvalidInput` if it is not JSON of this type, and `Conflict` for unmerged siblings.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
-        json(&self.value)
+        json(self.merged_value()?)
     }
 }
 
@@ -103,7 +103,7 @@ impl ScanEntry {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is not JSON of this type, or the scan was for keys only.
+    /// As [`Entry::json`], and `InvalidInput` if the scan was for keys only.
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
         json(self.scanned_value()?)
     }

@@ -21,9 +21,14 @@ impl Entry {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is not UTF-8.
+    /// `InvalidInput` if it is not UTF-8, and `Conflict` if there are unmerged siblings.
     pub fn text(&self) -> Result<&str> {
-        text(&self.value)
+        text(self.merged_value()?)
+    }
+
+    pub(super) fn merged_value(&self) -> Result<&[u8]> {
+        check_merged(self.is_merged, self.siblings.len())?;
+        Ok(&self.value)
     }
 }
 
@@ -45,16 +50,32 @@ impl ScanEntry {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is not UTF-8, or the scan was for keys only.
+    /// As [`Entry::text`], and `InvalidInput` if the scan was for keys only.
     pub fn text(&self) -> Result<&str> {
         text(self.scanned_value()?)
     }
 
     pub(super) fn scanned_value(&self) -> Result<&[u8]> {
+        check_merged(self.is_merged, self.siblings.len())?;
         let why = "the entry has no value, because the scan was for keys only";
         let value = self.value.as_deref();
         value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, why))
     }
+}
+
+/// Refuses to pass one of several siblings off as a key's value.
+///
+/// # Errors
+/// `Conflict` if there are several, and they are not merged.
+pub fn check_merged(is_merged: bool, siblings: usize) -> Result<()> {
+    if is_merged || siblings < 2 {
+        return Ok(());
+    }
+    let why = format!(
+        "the key has {siblings} unmerged values: read the entry's `siblings`, or merge them with \
+         `get_merged`"
+    );
+    Err(Error::new(ErrorKind::Conflict, why))
 }
 
 fn text(value: &[u8]) -> Result<&str> {

@@ -39,6 +39,7 @@ mod watch;
 
 pub use crate::admin::BucketMoveStatus;
 pub use crate::bucket::RawEntry;
+pub use crate::bucket::text::check_merged;
 pub use crate::{Count, WatchEvent};
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;

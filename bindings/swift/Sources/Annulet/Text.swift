@@ -64,37 +64,47 @@ extension Bucket {
 }
 
 extension Entry {
-    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`.
-    public func text() throws -> String { try decodeText(value) }
+    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`. Like `json`,
+    /// it throws the kind `conflict` if there are unmerged siblings.
+    public func text() throws -> String { try decodeText(merged(value, siblings, isMerged)) }
 
     /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
-        try JSONDecoder().decode(type, from: value)
+        try JSONDecoder().decode(type, from: merged(value, siblings, isMerged))
     }
 
     /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
     public func json<Value: Decodable>(
         as type: Value.Type = Value.self, decoder: JSONDecoder
     ) throws -> Value {
-        try decoder.decode(type, from: value)
+        try decoder.decode(type, from: merged(value, siblings, isMerged))
     }
 }
 
 extension ScanEntry {
-    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`.
-    public func text() throws -> String { try decodeText(value) }
+    /// Decodes the value as UTF-8, or throws ``AnnuletError`` of kind `invalidInput`. Like `json`,
+    /// it throws the kind `conflict` if there are unmerged siblings.
+    public func text() throws -> String { try decodeText(merged(value, siblings, isMerged)) }
 
     /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
-        try JSONDecoder().decode(type, from: value)
+        try JSONDecoder().decode(type, from: merged(value, siblings, isMerged))
     }
 
     /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
     public func json<Value: Decodable>(
         as type: Value.Type = Value.self, decoder: JSONDecoder
     ) throws -> Value {
-        try decoder.decode(type, from: value)
+        try decoder.decode(type, from: merged(value, siblings, isMerged))
     }
+}
+
+private func merged(_ value: Data, _ siblings: [Data], _ isMerged: Bool) throws -> Data {
+    if isMerged { return value }
+    throw AnnuletError(
+        .conflict,
+        "the key has \(siblings.count) unmerged values: read the entry's `siblings`, or merge them "
+            + "with `getMerged`")
 }
 
 /// Unlike Foundation's decoding, this keeps a byte order mark.
