@@ -202,6 +202,11 @@ function flag(name, given) {
   throw wrong(`${name} must be true or false`, given)
 }
 
+/** For an option whose absence is not the same as `false`. */
+function optionalFlag(name, given) {
+  return given === undefined ? undefined : flag(name, given)
+}
+
 function bytes(name, given) {
   if (given === undefined || given === null) return undefined
   if (areBytes(given)) return given
@@ -232,8 +237,7 @@ const TAKERS = {
   // As a scan tells it: `null` is the beginning.
   cursor: (name, given) => text(name, given ?? undefined),
   durability: text,
-  // Omitting it is not the same as `false`.
-  evict: (name, given) => (given === undefined ? undefined : flag(name, given)),
+  evict: optionalFlag,
   expiresAtMs: moment,
   failover: flag,
   graceMs: number,
@@ -259,7 +263,7 @@ const TAKERS = {
   seeds: strings,
   signal,
   stale: flag,
-  throwOnError: flag,
+  throwOnError: optionalFlag,
   timeoutMs: number,
   ttlMs: number,
   url: text,

@@ -9,7 +9,7 @@ const { called, connecting, entries, key, keys, options, value, words } = requir
 const { amount64, duration, encoded, json, size } = require('./given.cjs')
 const { Lock, acquired } = require('./lock.cjs')
 const { setLogger } = require('./log.cjs')
-const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
+const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, failedKeys, read } = require('./values.cjs')
 const { Watch } = require('./watch.cjs')
 
 const reading = options('level', 'timeoutMs', 'stale', 'signal')
@@ -63,15 +63,14 @@ const ORIGIN = Symbol.for('annulet.origin')
 /** Options that were read already. */
 const asRead = (options) => options
 
-/** Runs a multi-key call like `run`, and applies `throwOnError` to its results. */
+/** Runs a multi-key call like `run`, and rejects if a key fails. A read does so only on request. */
 async function runMulti(take, given, show, start) {
   const options = take(given)
   const results = await run(asRead, options, show, start)
-  const error = options.throwOnError && results.find((result) => result instanceof AnnuletError)
-  if (!error) return results
-  // The error was created while results were delivered, so its stack lacks the caller.
-  Error.captureStackTrace(error)
-  throw error
+  if (!(options.throwOnError ?? take !== multiGetting)) return results
+  const errors = results.filter((result) => result instanceof AnnuletError)
+  if (errors.length === 0) return results
+  throw failedKeys(errors, results)
 }
 
 class Scan {

@@ -88,6 +88,8 @@ export declare class AnnuletError extends Error {
   readonly reason: string | null
   /** The id of a write with an unknown outcome in a strong bucket, for `Bucket.resolve`. */
   readonly opId: string | null
+  /** If keys of a multi-key call have failed, the result or error of each key. */
+  readonly results: (Written | Entry | AnnuletError | null)[] | null
 }
 
 /** The value of a key, with its version and expiry time. */
@@ -309,9 +311,8 @@ export interface FillOptions extends LevelOptions {
 
 export interface MultiOptions {
   /**
-   * Reject with the first error in key order, instead of returning errors among the results. The
-   * call still waits for all keys, and other writes may have been applied, whatever that error's
-   * `outcome`.
+   * If keys fail, wait for the others and reject with an error that has the `results` of all keys.
+   * Otherwise errors are returned among the results. The default is true, except in `multiGet`.
    */
   throwOnError?: boolean | undefined
 }
@@ -694,27 +695,27 @@ export declare class Bucket {
     opId: string,
     options?: CallOptions,
   ): Promise<{ outcome: 'applied' | 'not_applied' | 'forgotten'; version: string | null }>
-  /** Reads many keys, and returns an entry or `null` for each. Rejects with the first error. */
+  /** Reads many keys, and returns an entry or `null` for each. Rejects if a key fails. */
   multiGet(
     keys: Iterable<Key>,
     options: MultiGetOptions & { throwOnError: true },
   ): Promise<(Entry | null)[]>
   /** Reads many keys, and returns an entry, `null` or an error for each, in order. */
   multiGet(keys: Iterable<Key>, options?: MultiGetOptions): Promise<(Entry | AnnuletError | null)[]>
-  /** Stores many values. It is not atomic. Rejects with the first error. */
+  /** Stores many values. It is not atomic, and rejects if a key fails. */
   multiPut(
     entries: Iterable<readonly [Key, Value]>,
-    options: MultiPutOptions & { throwOnError: true },
+    options?: MultiPutOptions & { throwOnError?: true },
   ): Promise<Written[]>
   /** Stores many values, and returns a result or an error for each, in order. It is not atomic. */
   multiPut(
     entries: Iterable<readonly [Key, Value]>,
     options?: MultiPutOptions,
   ): Promise<(Written | AnnuletError)[]>
-  /** Deletes many keys. It is not atomic. Rejects with the first error. */
+  /** Deletes many keys. It is not atomic, and rejects if a key fails. */
   multiDelete(
     keys: Iterable<Key>,
-    options: MultiDeleteOptions & { throwOnError: true },
+    options?: MultiDeleteOptions & { throwOnError?: true },
   ): Promise<Written[]>
   /** Deletes many keys, and returns a result or an error for each, in order. It is not atomic. */
   multiDelete(

@@ -19,11 +19,29 @@ class AnnuletError extends Error {
     this.retryable = retryable
     this.reason = reason
     this.opId = opId
+    // Not enumerable, so that a log of the error does not list every key's result.
+    Object.defineProperty(this, 'results', { value: null, writable: true })
   }
 
   get name() {
     return 'AnnuletError'
   }
+}
+
+/** The error of a multi-key call, in whose `results` these `errors` are. */
+function failedKeys(errors, results) {
+  const [{ code, message, outcome, reason }] = errors
+  const why = message.replace(/ \(outcome \w+\)$/, '')
+  const isAlike = errors.length === results.length && errors.every((one) => one.outcome === outcome)
+  const error = new AnnuletError(
+    code,
+    `${errors.length} of ${results.length} keys failed (see the error's \`results\`): ${why}`,
+    outcome && (isAlike ? outcome : 'unknown'),
+    errors.every((one) => one.retryable),
+    reason,
+  )
+  error.results = results
+  return error
 }
 
 /** Makes `value` throw, so that one sibling cannot pass for all of them. */
@@ -160,6 +178,7 @@ module.exports = {
   Entry,
   ScanEntry,
   Written,
+  failedKeys,
   /** What reads a result, by what it gives. */
   read: {
     bytes,

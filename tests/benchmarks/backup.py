@@ -49,7 +49,7 @@ def fill(nodes: Nodes, keys: int, value_bytes: int) -> int:
         checksum = sum(zlib.crc32(value, zlib.crc32(key)) for key, value in entries)
         deadline = time.monotonic() + 5 * PATIENCE
         while entries:
-            results = zip(entries, bucket.multi_put(entries), strict=True)
+            results = zip(entries, bucket.multi_put(entries, raise_on_error=False), strict=True)
             failed = [(entry, error) for entry, error in results if isinstance(error, Exception)]
             if failed and time.monotonic() > deadline:
                 raise failed[0][1]

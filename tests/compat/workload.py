@@ -166,7 +166,8 @@ def write(profile: Path, name: str) -> None:
                     report(mode, key, "absent")
                 if number % 10 == 3:
                     batch = {f"{key}-{n}": value_of(f"{key}-{n}") for n in range(5)}
-                    for each, result in zip(batch, bucket.multi_put(batch), strict=True):
+                    results = bucket.multi_put(batch, raise_on_error=False)
+                    for each, result in zip(batch, results, strict=True):
                         if isinstance(result, sync.Written):
                             report(mode, each, "present")
             except (sync.Unavailable, sync.Timeout, sync.Overloaded) as error:

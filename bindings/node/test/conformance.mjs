@@ -97,15 +97,19 @@ class Runner {
     try {
       shown = await this.act(step)
     } catch (error) {
-      if (!(error instanceof AnnuletError) || step.fails === undefined) throw error
+      if (!(error instanceof AnnuletError) || !(step.fails ?? step.raises)) throw error
       shown = error
+    }
+    if (step.raises !== undefined) {
+      this.expect({ fails: step.raises }, shown)
+      shown = shown.results
     }
     if (step.fails !== undefined) this.expect({ fails: step.fails }, shown)
     else if (step.gives !== undefined) this.expect(step.gives, shown)
     else if (step.each !== undefined) {
       assert.equal(shown.length, step.each.length)
       step.each.forEach((expected, at) => this.expect(expected, shown[at]))
-    } else if (step.do.startsWith('multi_')) {
+    } else if (step.do === 'multi_get') {
       assert.ifError(shown.find((one) => one instanceof AnnuletError))
     }
     for (const [part, name] of Object.entries(step.save ?? {})) {
@@ -258,6 +262,7 @@ class Runner {
     const names = ['level', 'timeout_ms', 'stale', 'ttl_ms', 'expires_at_ms', 'context']
     if (step.do === 'scan') return this.scan(step, bucket)
     const options = this.options(step, ...names, 'must_exist', 'keep_ttl', 'locks', 'wait_ms')
+    if (step.returns_errors) options.throwOnError = false
     const primitive = await this.primitive(step, bucket, options)
     if (primitive !== undefined) return primitive
     const call = bucket[camel(step.do)].bind(bucket)

@@ -71,7 +71,7 @@ export async function flags(bucket: Bucket, signal: AbortSignal): Promise<void> 
 export async function narrowed(bucket: Bucket, throwOnError: boolean): Promise<void> {
   const cached = bucket.cached({ maxStaleMs: 1_000, maxBytes: 1 << 20 })
   for (const entry of await cached.multiGet(['a'], { throwOnError: true })) entry?.text()
-  for (const one of await bucket.multiPut([['a', 'v']], { throwOnError: true })) one.version.at(0)
+  for (const one of await bucket.multiPut([['a', 'v']])) one.version.at(0)
   for (const one of await bucket.multiDelete(['a'], { throwOnError: true })) one.version.at(0)
   for await (const { value } of bucket.scanEntries()) value.readUInt8(0)
   // @ts-expect-error: the option may be false

@@ -86,9 +86,12 @@ class Runner:
         try:
             shown = await self.act(step)
         except annulet.Error as error:
-            if "fails" not in step:
+            if "fails" not in step and "raises" not in step:
                 raise
             shown = error
+        if "raises" in step:
+            self.expect({"fails": step["raises"]}, shown)
+            shown = shown.results
         if "fails" in step:
             self.expect({"fails": step["fails"]}, shown)
         elif "gives" in step:
@@ -97,7 +100,7 @@ class Runner:
             assert len(step["each"]) == len(shown)
             for expected, one in zip(step["each"], shown, strict=True):
                 self.expect(expected, one)
-        elif step["do"].startswith("multi_"):
+        elif step["do"] == "multi_get":
             assert [one for one in shown if isinstance(one, annulet.Error)] == []
         for item, name in step.get("save", {}).items():
             self.saved[name] = self.item(shown, item)
@@ -331,6 +334,8 @@ class Runner:
             options["expires_at"] = seconds(step["expires_at_ms"])
         if "context" in step:
             options["context"] = self.given(step, "context")
+        if step.get("returns_errors"):
+            options["raise_on_error"] = False
         if do.startswith("multi"):
             if "entries" in step:
                 given: Any = self.entries(step)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 import re
 from pathlib import Path
 
@@ -15,17 +16,20 @@ def test_the_version_is_that_of_the_workspace() -> None:
     assert annulet.__version__ == re.findall(r'(?m)^version = "(.*)"', manifest)[0]
 
 
-def test_a_blocking_multi_key_call_raises_its_first_error_on_request(profile: str) -> None:
+def test_a_blocking_multi_key_call_raises_its_first_error(profile: str) -> None:
     with annulet.sync.connect(profile=profile, timeout=30) as client:
         bucket = client.bucket("plain")
         with pytest.raises(annulet.InvalidInput) as raised:
-            bucket.multi_put({"": "v", "k" * 5000: "v", "raising/1": "v"}, raise_on_error=True)
-        assert str(raised.value) == str(bucket.multi_put({"": "v"})[0])
+            bucket.multi_put({"": "v", "k" * 5000: "v", "raising/1": "v"})
+        first = bucket.multi_put({"": "v"}, raise_on_error=False)[0]
+        assert isinstance(first, annulet.Error)
+        assert raised.value.message.endswith(first.message)
+        assert len(pickle.loads(pickle.dumps(raised.value)).results) == 3
         keys = ["raising/1", "raising/absent"]
         found: list[annulet.Entry | None] = bucket.multi_get(keys, raise_on_error=True)
         assert [entry and entry.value for entry in found] == [b"v", None]
         with pytest.raises(annulet.InvalidInput):
-            bucket.multi_delete([""], raise_on_error=True)
+            bucket.multi_delete([""])
 
 
 def test_an_awaited_multi_key_call_raises_its_first_error_on_request(profile: str) -> None:

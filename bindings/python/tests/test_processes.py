@@ -389,7 +389,8 @@ def test_a_value_that_is_too_long_is_refused_where_there_is_no_memory_for_it(pro
             # Nothing is written to it, so it takes up no memory itself.
             value = bytes(2 << 30)
             with scarce():
-                refused, written = bucket.multi_put({"too long": value, "short": b"v"})
+                entries = {"too long": value, "short": b"v"}
+                refused, written = bucket.multi_put(entries, raise_on_error=False)
             assert isinstance(refused, annulet.InvalidInput), refused
             assert isinstance(written, annulet.Written), written
             print(refused)

@@ -71,6 +71,7 @@ impl Bucket {
     /// }
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn put_many(
         &self,
         entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl Into<Bytes>)>,
@@ -93,6 +94,7 @@ impl Bucket {
     /// assert!(written.iter().all(Result::is_ok));
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn put_many_with(
         &self,
         entries: impl IntoIterator<Item = (impl AsRef<[u8]>, impl Into<Bytes>)>,
@@ -117,6 +119,7 @@ impl Bucket {
     /// assert!(deleted.iter().all(Result::is_ok));
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn delete_many(
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -139,6 +142,7 @@ impl Bucket {
     /// assert!(deleted.iter().all(Result::is_ok));
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn delete_many_with(
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -231,6 +235,7 @@ impl Bucket {
     /// }
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn multi_put(
         &self,
         entries: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -258,6 +263,7 @@ impl Bucket {
     /// assert!(written.iter().all(Result::is_ok));
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn multi_put_with(
         &self,
         entries: impl IntoIterator<Item = (Bytes, Bytes)>,
@@ -282,6 +288,7 @@ impl Bucket {
     /// assert_eq!(failed, 0);
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn multi_delete(
         &self,
         keys: impl IntoIterator<Item = Bytes>,
@@ -305,6 +312,7 @@ impl Bucket {
     /// assert!(deleted.iter().all(Result::is_ok));
     /// # Ok(()) }
     /// ```
+    #[must_use = "each key can fail: check the results"]
     pub async fn multi_delete_with(
         &self,
         keys: impl IntoIterator<Item = Bytes>,

@@ -34,8 +34,7 @@ def fill(keys: list[str], size: int, level: str | None = None, bucket: str = "de
     with sync.connect(timeout=20) as client:
         for first in range(0, len(keys), BATCH):
             entries = {key: os.urandom(size) for key in keys[first : first + BATCH]}
-            results = client.bucket(bucket).multi_put(entries, level=level)
-            assert all(isinstance(result, sync.Written) for result in results), results
+            client.bucket(bucket).multi_put(entries, level=level)
 
 
 def put_for(prefix: str, size: int, seconds: float) -> int:
@@ -44,8 +43,7 @@ def put_for(prefix: str, size: int, seconds: float) -> int:
     with sync.connect(timeout=20) as client:
         while time.monotonic() < end:
             entries = {f"{prefix}-{count + n}": os.urandom(size) for n in range(BATCH)}
-            results = client.bucket("default").multi_put(entries)
-            assert all(isinstance(result, sync.Written) for result in results), results
+            client.bucket("default").multi_put(entries)
             count += BATCH
     return count
 

@@ -615,23 +615,7 @@ class Bucket:
         expires_at: _Moment | None = None,
         level: _Level | None = None,
         timeout: _Duration | None = None,
-        raise_on_error: Literal[False] = False,
-    ) -> _Call[list[Written | Error]]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
-
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
-        """
-    @overload
-    def multi_put(
-        self,
-        entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
-        *,
-        ttl: _Duration | None = None,
-        expires_at: _Moment | None = None,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> _Call[list[Written]]:
         """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
 
@@ -661,20 +645,7 @@ class Bucket:
         *,
         level: _Level | None = None,
         timeout: _Duration | None = None,
-        raise_on_error: Literal[False] = False,
-    ) -> _Call[list[Written | Error]]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
-
-        This is not atomic. `raise_on_error` works as in `multi_put`.
-        """
-    @overload
-    def multi_delete(
-        self,
-        keys: Iterable[_Key],
-        *,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> _Call[list[Written]]:
         """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
 

@@ -316,26 +316,26 @@ class BucketCalls:
     def multi_get(self, keys, *, level=None, timeout=None, stale=False, raise_on_error=False):
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
         operation = self._native.multi_get(_many(keys), level, timeout, stale)
         return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
     def multi_put(
-        self, entries, *, ttl=None, expires_at=None, level=None, timeout=None, raise_on_error=False
+        self, entries, *, ttl=None, expires_at=None, level=None, timeout=None, raise_on_error=True
     ):
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+        """Stores a mapping or pairs, and returns a `Written` for each, in order.
 
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        This is not atomic. If keys fail, it waits for the others and raises an `Error` whose
+        `results` has a `Written` or an `Error` for each key. `raise_on_error=False` returns those.
         """
         operation = self._native.multi_put(_pairs(entries), ttl, expires_at, level, timeout)
         return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
-    def multi_delete(self, keys, *, level=None, timeout=None, raise_on_error=False):
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+    def multi_delete(self, keys, *, level=None, timeout=None, raise_on_error=True):
+        """Deletes many keys, and returns a `Written` for each, in order.
 
-        This is not atomic. `raise_on_error` works as in `multi_put`.
+        This is not atomic, and it raises as `multi_put` does.
         """
         operation = self._native.multi_delete(_many(keys), level, timeout)
         return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
@@ -689,10 +689,19 @@ def _whole(entry):
 
 def _raising(operation: Any) -> Generator[Any, list[Any], list[Any]]:
     results = yield operation
-    for result in results:
-        if isinstance(result, Error):
-            raise result
-    return results
+    errors = [result for result in results if isinstance(result, Error)]
+    if not errors:
+        return results
+    first = errors[0]
+    is_alike = len(errors) == len(results) and all(one.outcome == first.outcome for one in errors)
+    error = type(first)(
+        f"{len(errors)} of {len(results)} keys failed (see the error's `results`): {first.message}",
+        outcome=first.outcome and (first.outcome if is_alike else "unknown"),
+        retryable=all(one.retryable for one in errors),
+        reason=first.reason,
+    )
+    error.results = results
+    raise error
 
 
 def _get_merged(native, key, resolve, level, timeout):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Any, Literal
 
 
 class Error(Exception):
@@ -14,7 +14,10 @@ class Error(Exception):
       outcome in a strong bucket: call `Bucket.resolve` first.
     - `op_id`: the id of such a write, for `Bucket.resolve`.
     - `reason`: the cause, such as `"quota"`, `"node_full"` or `"out_of_scope"`, or `None`.
+    - `results`: if keys of a multi-key call have failed, the result or error of each key.
     """
+
+    results: list[Any] | None = None
 
     def __init__(
         self,

@@ -69,8 +69,8 @@ class _LenientStore(Store):
         return await self._attempt("", super().clear(keep), None)
 
     async def _each(self, call: Callable[..., Any], items: list[Any], **options: Any) -> list[Any]:
-        results: list[Any]
-        results = await self._attempt("", call(items, **options), [None] * len(items))
+        each = call(items, raise_on_error=False, **options)
+        results: list[Any] = await self._attempt("", each, [None] * len(items))
         for index, result in enumerate(results):
             if isinstance(result, Error):
                 if not isinstance(result, _OUTAGE):

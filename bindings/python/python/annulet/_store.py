@@ -15,7 +15,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar, cast
 from urllib.parse import quote
 
-from . import Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls, sync
+from . import Bucket, Conflict, Entry, InvalidInput, Written, _annulet, _calls, sync
 from ._blocking import wait
 
 _T = TypeVar("_T")
@@ -245,9 +245,9 @@ class Store:
             if marker not in key:
                 batch.append(key)
             if len(batch) == _CLEAR_BATCH:
-                deleted += len(_checked(await self._bucket().multi_delete(batch)))
+                deleted += len(await self._bucket().multi_delete(batch))
                 batch = []
-        return deleted + len(_checked(await self._bucket().multi_delete(batch)))
+        return deleted + len(await self._bucket().multi_delete(batch))
 
     def approximate(self) -> Store:
         """This store with the option `approximate`."""
@@ -333,7 +333,8 @@ class Store:
 
     async def _each(self, call: Callable[..., Any], items: list[Any], **options: Any) -> list[Any]:
         """Makes a multi-key call."""
-        return _checked(await call(items, **options))
+        results: list[Any] = await call(items, raise_on_error=True, **options)
+        return results
 
     def _key(self, key: str) -> bytes:
         return stored_key(self._prefix, key)
@@ -441,16 +442,6 @@ class BlockingBucket(_calls.BucketCalls):
 
 def _with_blocking(bucket: Bucket) -> tuple[Bucket, Bucket]:
     return bucket, cast(Bucket, BlockingBucket(cast(Any, bucket)._native, bucket.name))
-
-
-def _checked(results: Iterable[_T | Error]) -> list[_T]:
-    """The results of a multi-key call. Raises the first error among them."""
-    checked = []
-    for result in results:
-        if isinstance(result, Error):
-            raise result
-        checked.append(result)
-    return checked
 
 
 def _in_range(number: int, key: str) -> int:

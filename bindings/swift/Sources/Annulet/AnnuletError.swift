@@ -61,6 +61,8 @@ public struct AnnuletError: Error, Hashable, Sendable {
     public let operationID: String?
     /// The cause, such as `quota`, `node_full` or `out_of_scope`. Releases may add others.
     public var reason: String?
+    /// If keys of a multi-key write have failed, the result or error of each key.
+    public var results: [Result<Written, AnnuletError>]?
 
     /// Creates an error, for use in tests.
     public init(

@@ -419,46 +419,49 @@ public final class Bucket: Sendable {
     /// This is not atomic, and a cancelled call may have stored any of the values. If a key appears
     /// twice, the later value wins.
     ///
-    /// - Throws: Only errors of the whole call, such as an invalid option.
+    /// - Throws: If keys fail, an ``AnnuletError`` with the ``AnnuletError/results`` of all keys.
+    ///   `throwOnError: false` returns those instead.
     @discardableResult
     public func multiPut(
         _ entries: some Sequence<(some Key, Data)>, ttl: Duration? = nil, expiresAt: Date? = nil,
-        level: Level? = nil, timeout: Duration? = nil
+        level: Level? = nil, timeout: Duration? = nil, throwOnError: Bool = true
     ) async throws -> [Result<Written, AnnuletError>] {
         let pairs = entries.map { key, value in Pair(key: key.keyBytes, value: value) }
         try checkFits(pairs.lazy.map { $0.key.count + $0.value.count }, outcome: .notApplied)
         let options = writing(level, timeout, ttl, expiresAt)
-        return results(
-            try await run {
-                try await self.native.multiPut(token: $0, entries: pairs, options: options)
-            })
+        let each = try await run {
+            try await self.native.multiPut(token: $0, entries: pairs, options: options)
+        }
+        return try results(each, throwOnError: throwOnError)
     }
 
-    /// Stores the entries of a dictionary, like ``multiPut(_:ttl:expiresAt:level:timeout:)``. The
-    /// results are in the dictionary's order.
+    /// Stores the entries of a dictionary, like the other `multiPut`. The results are in the
+    /// dictionary's order.
     @discardableResult
     public func multiPut<K: Key>(
         _ entries: some Sequence<(key: K, value: Data)>, ttl: Duration? = nil,
-        expiresAt: Date? = nil, level: Level? = nil, timeout: Duration? = nil
+        expiresAt: Date? = nil, level: Level? = nil, timeout: Duration? = nil,
+        throwOnError: Bool = true
     ) async throws -> [Result<Written, AnnuletError>] {
         try await multiPut(
             entries.map { ($0.key, $0.value) }, ttl: ttl, expiresAt: expiresAt, level: level,
-            timeout: timeout)
+            timeout: timeout, throwOnError: throwOnError)
     }
 
     /// Deletes many keys, and returns a result or an error for each, in order. It is not atomic.
     ///
-    /// - Throws: Only errors of the whole call, such as an invalid option.
+    /// - Throws: As `multiPut`.
     @discardableResult
     public func multiDelete(
-        _ keys: some Sequence<some Key>, level: Level? = nil, timeout: Duration? = nil
+        _ keys: some Sequence<some Key>, level: Level? = nil, timeout: Duration? = nil,
+        throwOnError: Bool = true
     ) async throws -> [Result<Written, AnnuletError>] {
         let (keys, options) = (keys.map(\.keyBytes), writing(level, timeout))
         try checkFits(keys.lazy.map { $0.count }, outcome: .notApplied)
-        return results(
-            try await run {
-                try await self.native.multiDelete(token: $0, keys: keys, options: options)
-            })
+        let each = try await run {
+            try await self.native.multiDelete(token: $0, keys: keys, options: options)
+        }
+        return try results(each, throwOnError: throwOnError)
     }
 
     /// Iterates over the bucket's keys, which are not sorted. See ``Scan`` for the guarantees.
@@ -535,11 +538,26 @@ private func scanning(
         prefix: prefix?.keyBytes.prefix(1 << 30))
 }
 
-private func results(_ each: [Write]) -> [Result<Written, AnnuletError>] {
-    each.map { one in
+private func results(
+    _ each: [Write], throwOnError: Bool
+) throws -> [Result<Written, AnnuletError>] {
+    var results: [Result<Written, AnnuletError>] = []
+    var errors: [AnnuletError] = []
+    for one in each {
         switch one {
-        case .done(let written): .success(Written(written))
-        case .failed(let problem): .failure(AnnuletError(problem))
+        case .done(let written):
+            results.append(.success(Written(written)))
+        case .failed(let problem):
+            errors.append(AnnuletError(problem))
+            results.append(.failure(AnnuletError(problem)))
         }
     }
+    guard throwOnError, let first = errors.first else { return results }
+    let isAlike = errors.count == each.count && errors.allSatisfy { $0.outcome == first.outcome }
+    var error = AnnuletError(
+        first.kind,
+        "\(errors.count) of \(each.count) keys failed (see the error's `results`): \(first.message)",
+        outcome: isAlike ? first.outcome : .unknown, isRetryable: errors.allSatisfy(\.isRetryable))
+    (error.reason, error.results) = (first.reason, results)
+    throw error
 }

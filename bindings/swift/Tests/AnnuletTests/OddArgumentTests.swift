@@ -185,10 +185,11 @@ private struct Odd {
             try expectSound(each)
         case 13:
             let each = try await bucket.multiPut(
-                [(key, value)], ttl: ttl, level: level, timeout: timeout)
+                [(key, value)], ttl: ttl, level: level, timeout: timeout, throwOnError: false)
             try expectSound(each)
         case 14:
-            let each = try await bucket.multiDelete([key, value], level: level, timeout: timeout)
+            let each = try await bucket.multiDelete(
+                [key, value], level: level, timeout: timeout, throwOnError: false)
             try expectSound(each)
         case 15:
             let cursor = stale ? nil : text

@@ -41,11 +41,17 @@ actor Runner {
             return
         }
         var shown: Shown
+        var hasRaised = false
         do {
             shown = try await act(step)
         } catch let error as AnnuletError where step["fails"] != nil {
             shown = .failed(error)
+        } catch let error as AnnuletError where step["raises"] != nil {
+            try expect(.object(["fails": step["raises"] ?? .null]), .failed(error))
+            shown = .each((error.results ?? []).map { self.shown($0, Shown.written) })
+            hasRaised = true
         }
+        if step["raises"] != nil && !hasRaised { throw Unexpected("the call did not throw") }
         if let fails = step["fails"] {
             try expect(.object(["fails": fails]), shown)
         } else if let gives = step["gives"] {
@@ -392,8 +398,13 @@ actor Runner {
             return .each(each.map { shown($0, shown) })
         case "multi_put":
             let entries = pairs(step)
-            let each = try await bucket.multiPut(
-                entries, ttl: ttl, expiresAt: expiresAt, level: level, timeout: timeout)
+            let each =
+                if step["returns_errors"] == .flag(true) {
+                    try await bucket.multiPut(entries, throwOnError: false)
+                } else {
+                    try await bucket.multiPut(
+                        entries, ttl: ttl, expiresAt: expiresAt, level: level, timeout: timeout)
+                }
             return .each(each.map { shown($0, Shown.written) })
         case "multi_delete":
             let each = try await bucket.multiDelete(keys(step), level: level, timeout: timeout)

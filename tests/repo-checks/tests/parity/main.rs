@@ -502,6 +502,9 @@ fn no_language_has_a_default_of_its_own() {
         for method in methods() {
             let (declared, scope) = language.declared(&types, &method);
             let parameters = language.parameters(&types, scope, &declared);
+            // The core returns each key's result, and only a package can raise it.
+            let parameters = parameters.replace("raise_on_error: Literal[True] = True", "");
+            let parameters = parameters.replace("throwOnError: Bool = true", "");
             for value in parameters.split(" = ").skip(1) {
                 let value = value.split([',', ')', '\n']).next().unwrap_or_default();
                 checked += 1;

@@ -23,9 +23,14 @@ const PREFERRED: [(&str, &str, &str); 6] = [
     ("Swift", "put_if_version", "put(key, value, ifVersion:"),
 ];
 
-/// The option that makes a multi-key call raise its first error. Rust and Swift need none, because
-/// a `Result` cannot be mistaken for a value.
-const RAISING: [(&str, &str); 2] = [("Python", "raise_on_error"), ("Node", "throwOnError")];
+/// The option that decides whether a multi-key call raises, and the calls that have it. In Swift,
+/// the `Result` of a read cannot be mistaken for a value.
+const RAISING: [(&str, &str, &str); 4] = [
+    ("Python", "multi_", "raise_on_error"),
+    ("Node", "multi_", "throwOnError"),
+    ("Swift", "multi_put", "throwOnError"),
+    ("Swift", "multi_delete", "throwOnError"),
+];
 
 /// A call of a handle.
 struct Call {
@@ -113,9 +118,10 @@ fn calls_of(language: &Language) -> Vec<Call> {
                 }
             }
         }
-        if method.name.starts_with("multi_") {
-            let raising = RAISING.iter().filter(|(name, _)| *name == language.name);
-            options.extend(raising.map(|(_, option)| (*option).to_owned()));
+        for (name, calls, option) in RAISING {
+            if name == language.name && method.name.starts_with(calls) {
+                options.insert(option.to_owned());
+            }
         }
         calls.extend(names.iter().map(|name| Call {
             handle: method.class.to_lowercase(),

@@ -73,9 +73,11 @@ async fn hits_equal_reads_and_only_missing_keys_are_read() {
     let (cluster, writer) = start(1).await;
     for name in BUCKETS {
         let plain = writer.bucket(name);
-        plain.multi_put(keys(60).zip(keys(60))).await;
+        let put = plain.multi_put(keys(60).zip(keys(60))).await;
+        assert!(put.iter().all(Result::is_ok));
         // A shard logs a change after it replies, and before it takes its next write.
-        plain.multi_delete(keys(200).skip(100)).await;
+        let deleted = plain.multi_delete(keys(200).skip(100)).await;
+        assert!(deleted.iter().all(Result::is_ok));
         let expected = plain.multi_get(keys(100)).await;
         let client = connect(&cluster).await;
         let near = cached(&client, name);
