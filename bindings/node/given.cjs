@@ -1,7 +1,7 @@
 'use strict'
 // What users give, checked for its type; what it may be is the core's business.
 
-const { isDate, isUint8Array } = require('node:util').types
+const { isBoxedPrimitive, isDate, isMap, isSet, isUint8Array } = require('node:util').types
 
 const NOTHING = new Uint8Array(0)
 
@@ -95,9 +95,23 @@ function value(given) {
 
 /** A value as JSON. */
 function json(given) {
-  const made = JSON.stringify(given)
+  const made = JSON.stringify(given, refuseLoss)
   if (made === undefined) throw wrong('a value must be representable as JSON', given)
   return Buffer.from(made)
+}
+
+/** A replacer that refuses what `JSON.stringify` would write as `null` or `{}`. */
+function refuseLoss(_, part) {
+  if (typeof part === 'number' && !Number.isFinite(part)) {
+    throw new TypeError(`JSON has no number ${part}: store it as text, or use null`)
+  }
+  if (typeof part !== 'object' || part === null || Array.isArray(part)) return part
+  // A built-in object, such as an `Error` or a `RegExp`, keeps its contents outside its properties.
+  const isBuiltIn = Object.prototype.toString.call(part) !== '[object Object]'
+  if (!isBuiltIn || isBoxedPrimitive(part) || ArrayBuffer.isView(part)) return part
+  if (!isMap(part) && !isSet(part) && Object.keys(part).length > 0) return part
+  const advice = 'convert it to an array, a plain object or text first'
+  throw new TypeError(`JSON would lose the contents of this ${kind(part)}: ${advice}`)
 }
 
 /** A value that Annulet encoded, which is never text. */

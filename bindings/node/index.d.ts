@@ -118,7 +118,10 @@ export declare class Entry {
   readonly expiresAtMs: number | null
   /** Decodes the value as UTF-8. Throws a `TypeError` if it is not valid UTF-8. */
   text(): string
-  /** Parses the value as JSON. Throws as `text` and `JSON.parse` do. `T` is not checked. */
+  /**
+   * Parses the value as JSON. Throws as `text` and `JSON.parse` do, and a `RangeError` for an
+   * integer that a `number` would round. `T` is not checked.
+   */
   json<T = unknown>(): T
 }
 
@@ -617,7 +620,10 @@ export declare class Bucket {
    * Stores a value under a key. In a `siblings` bucket it replaces only the values of `context`.
    */
   put(key: Key, value: Value, options?: WriteOptions): Promise<Written>
-  /** Stores a value like `put`, serialized by `JSON.stringify`. */
+  /**
+   * Stores a value like `put`, serialized by `JSON.stringify`. Rejects with a `TypeError` if that
+   * would lose contents, as of a `Map`, a `Set`, NaN or an infinity.
+   */
   putJson(key: Key, value: unknown, options?: WriteOptions): Promise<Written>
   /** Deletes a key. Deleting an absent key is not an error. */
   delete(key: Key, options?: DeleteOptions): Promise<Written>

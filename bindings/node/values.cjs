@@ -10,6 +10,24 @@ function decoded(value) {
   return value.toString()
 }
 
+/** An escape, a quote, or an integer so long that a `number` may round it. */
+const TOKENS = /\\.|"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
+
+/** Parses JSON, unless an integer would not be written back with the same digits. */
+function parsed(json) {
+  const value = JSON.parse(json)
+  if (!/\d{16}/.test(json)) return value
+  let isInString = false
+  for (const [token] of json.matchAll(TOKENS)) {
+    if (token === '"') isInString = !isInString
+    else if (!isInString && String(Number(token)) !== token) {
+      const advice = 'parse `text()` with a parser for big integers, or store it as a string'
+      throw new RangeError(`the value has an integer that a number would round: ${advice}`)
+    }
+  }
+  return value
+}
+
 /** An operation that failed: `code` says what to do, the message is for people. */
 class AnnuletError extends Error {
   constructor(code, message, outcome = null, retryable = false, reason = null, opId = null) {
@@ -73,7 +91,7 @@ class Entry {
   }
 
   json() {
-    return JSON.parse(this.text())
+    return parsed(this.text())
   }
 }
 
@@ -104,7 +122,7 @@ class ScanEntry {
   }
 
   json() {
-    return JSON.parse(this.text())
+    return parsed(this.text())
   }
 }
 

@@ -49,6 +49,33 @@ test('every call that takes a value takes text', async () => {
   assert.equal((await carts.getMerged('text', (all) => all.sort().join('+'))).text(), 'a+b')
 })
 
+test('JSON that would lose contents is refused', async () => {
+  const kept = [new Date(0), undefined, {}, Object.create(null), Object(1), new URL('a:b')]
+  await plain.putJson('lossy', kept)
+  const lossy = [new Set([1]), new Map([[1, 2]]), NaN, -Infinity, /a/, new URLSearchParams('a=1')]
+  for (const lost of lossy) {
+    for (const value of [lost, { a: [lost] }, { toJSON: () => lost }]) {
+      await assert.rejects(plain.putJson('lossy', value), { name: 'TypeError', message: /^JSON/ })
+    }
+  }
+  assert.equal((await plain.get('lossy')).text(), JSON.stringify(kept))
+})
+
+test('an integer in JSON is read with its digits, or refused', async () => {
+  const read = async (json) => {
+    await plain.put('integers', json)
+    return (await plain.get('integers')).json()
+  }
+  const id = '1234567890123456789'
+  for (const json of [id, `{"a":-${id}}`, `["\\\\",${id}]`, '[9007199254740993]']) {
+    await assert.rejects(read(json), { name: 'RangeError', message: /`text\(\)`/ })
+  }
+  const own = JSON.stringify([2 ** 53, 2 ** 60, -1e20, 1e21, 0.1 + 0.2, { [id]: `"${id}` }])
+  for (const json of [own, `0.${id}`, `${id}.5`, `${id}e2`]) {
+    assert.deepEqual(await read(json), JSON.parse(json))
+  }
+})
+
 test('unmerged siblings have no value', async () => {
   const carts = client.bucket('carts')
   for (const item of ['milk', 'eggs']) await carts.putJson('unmerged', [item])

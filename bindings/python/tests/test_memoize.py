@@ -171,7 +171,7 @@ def test_a_result_is_cached_with_the_released_conversions(
 @pytest.mark.parametrize(
     ("model", "result", "why"),
     [
-        (Tenant, Tenant(api_key=SecretStr("hunter2")), "result.api_key"),
+        (Tenant, Tenant(api_key=SecretStr("hunter2")), "cannot be written"),
         (dict, {1: "hunter2"}, "a key of result"),
         (Guest, Member(name="hunter2", is_blocked=False), "result does not survive"),
         (Any, [Box("hunter2")], "result[]"),

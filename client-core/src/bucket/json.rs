@@ -1,5 +1,7 @@
 //! Values as JSON, with the Cargo feature `json`.
 
+mod finite;
+
 use super::Bucket;
 use crate::options::{Entry, WriteOptions, Written};
 use crate::scan::ScanEntry;
@@ -20,7 +22,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if the value cannot be serialized. Otherwise as [`Bucket::put`].
+    /// `InvalidInput` if the value cannot be serialized, or contains NaN or an infinity. Otherwise
+    /// as [`Bucket::put`].
     pub async fn put_json(
         &self,
         key: impl AsRef<[u8]>,
@@ -54,11 +57,7 @@ impl Bucket {
         value: &(impl Serialize + ?Sized),
         options: &WriteOptions,
     ) -> Result<Written> {
-        let json = serde_json::to_vec(value).map_err(|error| {
-            let why = format!("cannot serialize the value as JSON: {error}");
-            Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied)
-        })?;
-        self.put_with(key, json, options).await
+        self.put_with(key, encode(value)?, options).await
     }
 }
 
@@ -109,9 +108,52 @@ impl ScanEntry {
     }
 }
 
+fn encode(value: &(impl Serialize + ?Sized)) -> Result<Vec<u8>> {
+    let json = serde_json::to_vec(value).and_then(|json| {
+        if json.windows(4).any(|text| text == b"null") {
+            value.serialize(finite::Check)?;
+        }
+        Ok(json)
+    });
+    json.map_err(|error| {
+        let why = format!("cannot serialize the value as JSON: {error}");
+        Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied)
+    })
+}
+
 fn json<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T> {
     serde_json::from_slice(value).map_err(|error| {
         let why = format!("the value is not JSON of the expected type: {error}");
         Error::new(ErrorKind::InvalidInput, why)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    #[derive(Serialize)]
+    enum Shape {
+        Pair(u128, Option<f32>),
+        Named {
+            sizes: BTreeMap<&'static str, Vec<f64>>,
+        },
+    }
+
+    #[test]
+    fn a_number_that_json_lacks_is_refused_at_any_depth() {
+        let named = |size| Shape::Named {
+            sizes: [("a", vec![size])].into(),
+        };
+        for lossy in [Shape::Pair(1, Some(f32::NAN)), named(f64::NEG_INFINITY)] {
+            let error = encode(&[lossy]).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+        }
+        let json = encode(&(Shape::Pair(1, None), named(0.5))).unwrap();
+        assert_eq!(
+            json,
+            br#"[{"Pair":[1,null]},{"Named":{"sizes":{"a":[0.5]}}}]"#
+        );
+    }
 }

@@ -192,7 +192,8 @@ class BucketCalls:
     ):
         """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it.
 
-        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs.
+        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs. Raises
+        `InvalidInput` for NaN, an infinity or a masked secret, whose contents would be lost.
         """
         text = encode_json(value)
         return self._run(self._native.put(key, text, ttl, expires_at, context, level, timeout))

@@ -24,6 +24,7 @@ import Testing
     let client = try await connect(profile: Scene.profile("main"), timeout: .seconds(30))
     let bucket = client.bucket("plain")
     try await bucket.putJSON("put/json", ["a/b"])
+    await #expect(throws: EncodingError.self) { try await bucket.putJSON("put/json", [Double.nan]) }
     let text = try await bucket.get("put/json")?.text()
     #expect(text == #"["a/b"]"#)
 }
