@@ -1,5 +1,6 @@
 //! Converts Python arguments: keys, values, durations and times.
 
+use crate::interpreter::{call, call_method};
 use annulet::facade::VALUE_BYTES_MAX;
 use bytes::Bytes;
 use pyo3::exceptions::{PyOverflowError, PyTypeError};
@@ -66,11 +67,8 @@ impl<'py> FromPyObject<'_, 'py> for Credential {
     type Error = PyErr;
 
     fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        let path = object
-            .py()
-            .import("os")?
-            .call_method1("fspath", (object,))?;
-        path.extract().map(Self)
+        let os = object.py().import("os")?;
+        call_method(&os, "fspath", (object,))?.extract().map(Self)
     }
 }
 
@@ -111,7 +109,7 @@ fn copy_buffer(object: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
         // Bytes-like but unusable, such as a released `memoryview`.
         Err(error) => return Err(error),
     };
-    let copy = view.call_method0(intern!(py, "tobytes"))?;
+    let copy = call_method(&view, intern!(py, "tobytes"), ())?;
     Ok(copied(copy.cast::<PyBytes>()?))
 }
 
@@ -146,7 +144,7 @@ fn seconds(object: &Bound<'_, PyAny>, method: &Bound<'_, PyString>, what: &str) 
         let name = object.get_type().name()?;
         return Err(PyTypeError::new_err(format!("{what}, not {name}")));
     };
-    Ok(method.call0()?.extract::<f64>()? * 1e3)
+    Ok(call(&method, (), None)?.extract::<f64>()? * 1e3)
 }
 
 /// An integer that saturates at the bounds of `i64`.

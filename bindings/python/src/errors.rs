@@ -1,5 +1,6 @@
 //! Converts client errors to the package's exceptions, with one class for each kind.
 
+use crate::interpreter::call;
 use annulet::{Error, ErrorKind};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -21,7 +22,7 @@ pub(crate) fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'
     parts.set_item("reason", error.reason().map(|reason| reason.as_str()))?;
     parts.set_item("retryable", error.is_retryable())?;
     parts.set_item("op_id", error.op_id().map(ToString::to_string))?;
-    class.call((error.message(),), Some(&parts))
+    call(&class, (error.message(),), Some(&parts))
 }
 
 /// Converts an error to a `PyErr` that raises its exception.

@@ -7,6 +7,7 @@
 //! - [`operation`]: a pending call, which runs either blocking or on an event loop
 //! - [`port`]: delivers results to an event loop in batches
 //! - [`log`]: passes the core's events to `logging`
+//! - [`interpreter`]: calls of Python code, and the check for a second interpreter
 //! - [`platform`]: fork detection, and the socket that wakes an event loop
 //! - [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
 
@@ -18,6 +19,7 @@ mod bucket;
 mod client;
 mod convert;
 mod errors;
+mod interpreter;
 mod lock;
 mod log;
 mod merges;
@@ -54,6 +56,7 @@ mod _annulet {
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::interpreter::check_single(module.py())?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
         annulet::facade::collect_logs();
         Ok(crate::platform::register_fork_handler()?)

@@ -1,5 +1,6 @@
 //! Passes the core's events to the logger `annulet.client`.
 
+use crate::interpreter::call_method;
 use annulet::facade::{self, LogRecord};
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
@@ -19,9 +20,8 @@ pub(crate) fn flush(py: Python<'_>) -> PyResult<()> {
 }
 
 fn log(py: Python<'_>, record: LogRecord) -> PyResult<()> {
-    let logger = py
-        .import("logging")?
-        .call_method1("getLogger", ("annulet.client",))?;
+    let logging = py.import("logging")?;
+    let logger = call_method(&logging, "getLogger", ("annulet.client",))?;
     let level = if record.is_warning { "warning" } else { "info" };
-    logger.call_method1(level, (record.message,)).map(drop)
+    call_method(&logger, level, (record.message,)).map(drop)
 }

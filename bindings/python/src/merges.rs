@@ -3,12 +3,13 @@
 
 use crate::convert::{Binary, Key};
 use crate::errors::py_error;
+use crate::interpreter::call;
 use crate::values;
 use annulet::facade;
 use bytes::Bytes;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PySet, PyString};
+use pyo3::types::{PyBytes, PyList, PySet, PyString};
 
 fn stored(value: Option<&Binary>) -> Option<&[u8]> {
     value.map(|value| &value.0[..])
@@ -73,6 +74,8 @@ pub(crate) fn set_of<'py>(
         let why = "elements must be an iterable, not a str: wrap a single element in a list";
         return Err(PyTypeError::new_err(why));
     }
+    // A generator is Python code.
+    let elements = call(&py.get_type::<PyList>(), (elements,), None)?;
     let elements = elements.try_iter()?.map(|element| {
         let Key(element) = element?.extract()?;
         Ok(element)

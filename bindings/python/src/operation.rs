@@ -1,6 +1,7 @@
 //! A pending call, which runs either blocking or on an event loop.
 
 use crate::errors::py_error;
+use crate::interpreter::call_method;
 use crate::port::{Port, running_loop};
 use crate::values::IntoPython;
 use annulet::facade::{self, Call, Get, Next, Put};
@@ -125,8 +126,8 @@ impl Operation {
         let py = event_loop.py();
         let work = self.take()?;
         if let Some(entry) = work.hit(py) {
-            let future = event_loop.call_method0(intern!(py, "create_future"))?;
-            future.call_method1(intern!(py, "set_result"), (entry?,))?;
+            let future = call_method(event_loop, intern!(py, "create_future"), ())?;
+            call_method(&future, intern!(py, "set_result"), (entry?,))?;
             return Ok(future);
         }
         let (future, call) = Port::begin(&port, event_loop, work)?;

@@ -13,6 +13,7 @@ pub(crate) fn process() -> u32 {
 
 #[cfg(unix)]
 mod unix {
+    use crate::interpreter::call_method;
     use pyo3::intern;
     use pyo3::prelude::*;
     use std::ffi::c_int;
@@ -70,9 +71,7 @@ mod unix {
             let py = event_loop.py();
             let add_reader = event_loop.getattr(intern!(py, "add_reader"))?;
             let arguments = (add_reader, self.0.as_raw_fd(), deliver);
-            context
-                .call_method1(intern!(py, "run"), arguments)
-                .map(drop)
+            call_method(context, intern!(py, "run"), arguments).map(drop)
         }
 
         /// Consumes the pending wake-ups.
@@ -87,6 +86,7 @@ mod unix {
 
 #[cfg(windows)]
 mod windows {
+    use crate::interpreter::call_method;
     use pyo3::prelude::*;
     use std::io;
     use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -133,9 +133,7 @@ mod windows {
                 .getattr("watch")?;
             let reader = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
             let handle = reader.map(IntoRawSocket::into_raw_socket);
-            context
-                .call_method1("run", (watch, event_loop, handle, deliver))
-                .map(drop)
+            call_method(context, "run", (watch, event_loop, handle, deliver)).map(drop)
         }
 
         pub(crate) fn clear(&self) -> io::Result<()> {

@@ -3,6 +3,7 @@
 //! batch.
 
 use crate::errors::py_error;
+use crate::interpreter::{call, call_method};
 use crate::operation::{Answer, Work};
 use crate::platform::WakeReader;
 use annulet::facade::{self, Call, Completions};
@@ -51,9 +52,11 @@ struct Completed {
 
 /// The `asyncio` event loop that runs in this thread.
 pub(crate) fn running_loop(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
-    GET_RUNNING_LOOP
-        .import(py, "asyncio", "get_running_loop")?
-        .call0()
+    call(
+        GET_RUNNING_LOOP.import(py, "asyncio", "get_running_loop")?,
+        (),
+        None,
+    )
 }
 
 impl Port {
@@ -66,10 +69,10 @@ impl Port {
         }
         let ports = PORTS.get_or_try_init(py, || {
             let weak = py.import("weakref")?.getattr("WeakKeyDictionary")?;
-            weak.call0().map(Bound::unbind)
+            call(&weak, (), None).map(Bound::unbind)
         })?;
         let ports = ports.bind(py);
-        let known = ports.call_method1(intern!(py, "get"), (running,))?;
+        let known = call_method(ports, intern!(py, "get"), (running,))?;
         if let Ok(known) = known.cast::<PyWeakrefReference>()
             && let Some(port) = known.upgrade_as::<Self>()?
         {
@@ -78,7 +81,8 @@ impl Port {
             return Ok(port);
         }
         let port = Self::open(py, running)?;
-        ports.set_item(running, PyWeakrefReference::new(&port)?)?;
+        let known = PyWeakrefReference::new(&port)?;
+        call_method(ports, "__setitem__", (running, known))?;
         Ok(port)
     }
 
@@ -130,7 +134,7 @@ impl Port {
         };
         let port = Bound::new(py, port)?;
         // Use a new context, or the loop would keep the first caller's context alive.
-        let context = CONTEXT.import(py, "contextvars", "Context")?.call0()?;
+        let context = call(CONTEXT.import(py, "contextvars", "Context")?, (), None)?;
         let deliver = port.getattr(intern!(py, "deliver"))?;
         port.get()
             .wake_reader
@@ -147,7 +151,7 @@ impl Port {
     ) -> PyResult<(Bound<'py, PyAny>, Call)> {
         let py = event_loop.py();
         let port = this.get();
-        let future = event_loop.call_method0(intern!(py, "create_future"))?;
+        let future = call_method(event_loop, intern!(py, "create_future"), ())?;
         let pending = future.clone().unbind();
         let (slot, is_alone) = {
             let mut waiting = port.waiting();
@@ -156,8 +160,8 @@ impl Port {
         let completions = Arc::clone(&port.completions);
         let on_result =
             move |result| completions.add(|ready| ready.push(Completed { slot, result }));
-        let call = match work.begin(on_result) {
-            Ok(call) => call,
+        let started = match work.begin(on_result) {
+            Ok(started) => started,
             Err(error) => {
                 // Two statements, so that the future is dropped after the lock is released.
                 let waiting = port.waiting().try_remove(slot);
@@ -169,9 +173,9 @@ impl Port {
             facade::go();
         } else if !port.is_go_scheduled.swap(true, Ordering::Relaxed) {
             let go = this.getattr(intern!(py, "go"))?;
-            event_loop.call_method1(intern!(py, "call_soon"), (go,))?;
+            call_method(event_loop, intern!(py, "call_soon"), (go,))?;
         }
-        Ok((future, call))
+        Ok((future, started))
     }
 
     /// No Python code may run under this lock. It could release the GIL to a thread that then
@@ -187,7 +191,7 @@ impl Port {
             return Ok(());
         };
         let future = future.bind(py);
-        if future.call_method0(intern!(py, "done"))?.is_truthy()? {
+        if call_method(future, intern!(py, "done"), ())?.is_truthy()? {
             return Ok(());
         }
         // PyO3 panics if a small allocation fails, which must not affect the other calls.
@@ -198,10 +202,10 @@ impl Port {
         let no_memory = |_| Err(PyMemoryError::new_err("out of memory for a result"));
         let converted = converted.unwrap_or_else(no_memory);
         match converted {
-            Ok(value) => future.call_method1(intern!(py, "set_result"), (value,))?,
+            Ok(value) => call_method(future, intern!(py, "set_result"), (value,))?,
             Err(error) => {
                 let error = error.into_value(py);
-                future.call_method1(intern!(py, "set_exception"), (error,))?
+                call_method(future, intern!(py, "set_exception"), (error,))?
             }
         };
         Ok(())
@@ -217,9 +221,9 @@ impl Port {
             let future = future.bind(py);
             let error = py_error(py, &error).into_value(py);
             // This fails harmlessly if the future was cancelled or the loop is closed.
-            let _ = future.call_method1(intern!(py, "set_exception"), (error,));
+            let _ = call_method(future, intern!(py, "set_exception"), (error,));
             // Mark the exception as retrieved, or Python logs it if the loop is never resumed.
-            let _ = future.call_method0(intern!(py, "exception"));
+            let _ = call_method(future, intern!(py, "exception"), ());
         }
     }
 }
@@ -231,7 +235,7 @@ pub(crate) fn forked(py: Python<'_>) -> PyResult<()> {
     let Some(ports) = PORTS.get(py) else {
         return Ok(());
     };
-    let ports = ports.bind(py).call_method0(intern!(py, "values"))?;
+    let ports = call_method(ports.bind(py), intern!(py, "values"), ())?;
     for known in ports.try_iter()? {
         let known = known?;
         if let Ok(known) = known.cast::<PyWeakrefReference>()

@@ -5,6 +5,7 @@
 //! stubs.
 
 use crate::errors::{exception, py_error};
+use crate::interpreter::call_method;
 use annulet::facade;
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
@@ -235,7 +236,7 @@ impl Entry {
 
     /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_text"), (self.value(py)?,))
+        call_method(codec(py)?, intern!(py, "decode_text"), (self.value(py)?,))
     }
 
     /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
@@ -246,7 +247,11 @@ impl Entry {
         py: Python<'py>,
         model: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (self.value(py)?, model))
+        call_method(
+            codec(py)?,
+            intern!(py, "decode_json"),
+            (self.value(py)?, model),
+        )
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
@@ -335,7 +340,7 @@ impl ScanEntry {
 
     /// Decodes the value as UTF-8. Raises `InvalidInput` if it is not valid UTF-8.
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_text"), (self.value(py)?,))
+        call_method(codec(py)?, intern!(py, "decode_text"), (self.value(py)?,))
     }
 
     /// Parses the value as JSON, and validates it if `model` is given: a Pydantic model, a
@@ -346,7 +351,11 @@ impl ScanEntry {
         py: Python<'py>,
         model: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        codec(py)?.call_method1(intern!(py, "decode_json"), (self.value(py)?, model))
+        call_method(
+            codec(py)?,
+            intern!(py, "decode_json"),
+            (self.value(py)?, model),
+        )
     }
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {

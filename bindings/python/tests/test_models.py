@@ -59,7 +59,11 @@ def test_a_model_that_would_lose_contents_is_refused(profile: str) -> None:
         bucket.put_json("lossy", account)
         for lost in (SecretStr("hunter2"), SecretBytes(b"hunter2"), float("nan"), float("-inf")):
             nested = Holder(held={"a": [Holder(held=lost)]})
-            for value in (Holder(held=lost), [nested], Holder.model_validate({"held": 1, "b": lost})):
+            for value in (
+                Holder(held=lost),
+                [nested],
+                Holder.model_validate({"held": 1, "b": lost}),
+            ):
                 with pytest.raises(annulet.InvalidInput, match=r"a secret|no number") as refused:
                     bucket.put_json("lossy", value)
                 assert "hunter2" not in str(refused.value)

@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 from servers import send
 
 # Far above what a busy machine needs, so that only what hangs takes so long.
@@ -479,6 +480,67 @@ def test_threads_that_wait_do_no_harm_when_the_interpreter_has_ended(
     finally:
         send(process, "CONT")
     assert said == "done\n"
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "bucket.get('exit').json(make_dataclass('Slow', [], namespace={'__post_init__': spin}))",
+        "annulet.set_of(spin() for _ in 'a')",
+        "bucket.put('exit', 'v', ttl=SimpleNamespace(total_seconds=spin))",
+        "asyncio.run(in_a_loop())",
+    ],
+)
+def test_the_interpreter_ends_while_native_code_has_called_a_daemon_thread_back(
+    call: str, profile: str
+) -> None:
+    script = f"""
+        import asyncio, ctypes, threading, time
+        from dataclasses import make_dataclass
+        from types import SimpleNamespace
+        import annulet
+
+        bucket, has_entered = annulet.sync.connect().bucket("plain"), threading.Event()
+        bucket.put_json("exit", {{}})
+
+        def spin(*_):
+            has_entered.set()
+            while True:
+                time.sleep(0.001)
+
+        async def in_a_loop():
+            client = await annulet.connect()
+            asyncio.get_running_loop().create_future = spin
+            await client.bucket("plain").get("exit")
+
+        threading.Thread(target=lambda: {call}, daemon=True).start()
+        assert has_entered.wait(30)
+        # The process goes on for a while after the interpreter.
+        libc = ctypes.CDLL(None)
+        libc.__cxa_atexit(libc.usleep, 300_000, None)
+        print("done")
+    """
+    assert run(script, profile) == "done\n"
+
+
+@pytest.mark.parametrize("is_main_first", [True, False])
+def test_only_the_first_interpreter_can_import_the_package(
+    is_main_first: bool, profile: str
+) -> None:
+    pytest.importorskip("_testcapi")
+    script = f"""
+        import _testcapi, os
+        attempt = (
+            "try: import annulet; print('imported', flush=True)\\n"
+            "except ImportError as error: print(error, flush=True)"
+        )
+        for run in [exec, _testcapi.run_in_subinterp][:: 1 if {is_main_first} else -1]:
+            run(attempt)
+        os._exit(0)
+    """
+    first, second = run(script, profile).splitlines()
+    assert first == "imported"
+    assert "single-interpreter" in second
 
 
 def test_a_call_that_blocks_heeds_an_interrupt(scene: dict[str, Any]) -> None:

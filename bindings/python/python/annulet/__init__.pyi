@@ -388,7 +388,8 @@ class Bucket:
     ) -> _Call[Written]:
         """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it.
 
-        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs.
+        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs. Raises
+        `InvalidInput` for NaN, an infinity or a masked secret, whose contents would be lost.
         """
     def delete(
         self,
@@ -410,9 +411,9 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[bool]:
-        """Deletes a key, and returns whether it had a value.
+        """Deletes a key of a strong bucket, and returns whether it had a value.
 
-        The answer is exact in a strong bucket. Elsewhere it comes from a read before the delete.
+        Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
     def delete_prefix(
         self,
@@ -489,8 +490,7 @@ class Bucket:
         """Changes a value's expiry time. Returns `None` if the key is absent.
 
         Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
-        `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which
-        outdates earlier contexts.
+        `InvalidInput` if there is none. A `siblings` bucket refuses it.
         """
     def put_if_version(
         self,
@@ -505,7 +505,7 @@ class Bucket:
     ) -> _Call[Written]:
         """Stores a value in a strong bucket only if the key has this version (compare-and-set).
 
-        With `keep_ttl`, the value keeps its expiry time.
+        The key keeps its expiry time as in `update`.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
     def put_if_absent(
@@ -548,8 +548,8 @@ class Bucket:
         value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
         so it must have no side effects. The timeout covers all attempts.
 
-        Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
-        `keep_ttl`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+        The key keeps its expiry time unless the call or the bucket has a TTL, and `ttl=math.inf`
+        makes it permanent. With `keep_ttl`, any TTL applies only to a new key.
 
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """
@@ -576,7 +576,7 @@ class Bucket:
     ) -> _Call[list[Entry | Error | None]]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -590,7 +590,7 @@ class Bucket:
     ) -> _Call[list[Entry | None]]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -604,7 +604,7 @@ class Bucket:
     ) -> _Call[list[Entry | Error | None]]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_put(
@@ -617,10 +617,10 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: Literal[True] = True,
     ) -> _Call[list[Written]]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+        """Stores a mapping or pairs, and returns a `Written` for each, in order.
 
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        This is not atomic. If keys fail, it waits for the others and raises an `Error` whose
+        `results` has a `Written` or an `Error` for each key. `raise_on_error=False` returns those.
         """
     @overload
     def multi_put(
@@ -633,10 +633,10 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: bool,
     ) -> _Call[list[Written | Error]]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+        """Stores a mapping or pairs, and returns a `Written` for each, in order.
 
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        This is not atomic. If keys fail, it waits for the others and raises an `Error` whose
+        `results` has a `Written` or an `Error` for each key. `raise_on_error=False` returns those.
         """
     @overload
     def multi_delete(
@@ -647,9 +647,9 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: Literal[True] = True,
     ) -> _Call[list[Written]]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+        """Deletes many keys, and returns a `Written` for each, in order.
 
-        This is not atomic. `raise_on_error` works as in `multi_put`.
+        This is not atomic, and it raises as `multi_put` does.
         """
     @overload
     def multi_delete(
@@ -660,9 +660,9 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: bool,
     ) -> _Call[list[Written | Error]]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+        """Deletes many keys, and returns a `Written` for each, in order.
 
-        This is not atomic. `raise_on_error` works as in `multi_put`.
+        This is not atomic, and it raises as `multi_put` does.
         """
     def scan(
         self,

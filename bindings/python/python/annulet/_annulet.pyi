@@ -22,8 +22,8 @@ class Entry:
     ) -> Entry: ...
     @property
     def value(self) -> bytes:
-        """The value. If there are unmerged siblings, this is only the one written last, so
-        check `is_merged`.
+        """The value. If there are unmerged siblings, this raises `Conflict`, as `text` and `json`
+        do: read `siblings`, or use `Bucket.get_merged`.
         """
     @property
     def siblings(self) -> list[bytes]:
@@ -32,7 +32,7 @@ class Entry:
         """
     @property
     def is_merged(self) -> bool:
-        """Whether `value` is complete: the key has one value, or its siblings were merged."""
+        """Whether there is a `value`: the key has only one, or its siblings were merged."""
     @property
     def context(self) -> bytes:
         """In a `siblings` bucket, pass this to the next write of the key to replace the values
@@ -107,7 +107,7 @@ class ScanEntry:
         """All concurrent values, as in `Entry`."""
     @property
     def is_merged(self) -> bool:
-        """Whether `value` is complete, as in `Entry`."""
+        """Whether there is a `value`, as in `Entry`."""
     @property
     def version(self) -> str:
         """The opaque version of the value."""

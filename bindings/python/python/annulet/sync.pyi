@@ -339,7 +339,8 @@ class Bucket:
     ) -> Written:
         """Stores a value as JSON, with the options of `put`. `Entry.json` decodes it.
 
-        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs.
+        It also takes Pydantic models, dataclasses, dates, decimals, enums and UUIDs. Raises
+        `InvalidInput` for NaN, an infinity or a masked secret, whose contents would be lost.
         """
     def delete(
         self,
@@ -361,9 +362,9 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> bool:
-        """Deletes a key, and returns whether it had a value.
+        """Deletes a key of a strong bucket, and returns whether it had a value.
 
-        The answer is exact in a strong bucket. Elsewhere it comes from a read before the delete.
+        Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
     def delete_prefix(
         self,
@@ -440,8 +441,7 @@ class Bucket:
         """Changes a value's expiry time. Returns `None` if the key is absent.
 
         Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
-        `InvalidInput` if there is none. In a `siblings` bucket it rewrites the values, which
-        outdates earlier contexts.
+        `InvalidInput` if there is none. A `siblings` bucket refuses it.
         """
     def put_if_version(
         self,
@@ -456,7 +456,7 @@ class Bucket:
     ) -> Written:
         """Stores a value in a strong bucket only if the key has this version (compare-and-set).
 
-        With `keep_ttl`, the value keeps its expiry time.
+        The key keeps its expiry time as in `update`.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
     def put_if_absent(
@@ -499,8 +499,8 @@ class Bucket:
         value, or `DELETE` to delete the key. It is called again whenever another write intervenes,
         so it must have no side effects. The timeout covers all attempts.
 
-        Like `put`, it replaces the expiry time, so without a TTL the value becomes permanent. With
-        `keep_ttl`, an existing value keeps its expiry time, and `ttl` applies only to a new key.
+        The key keeps its expiry time unless the call or the bucket has a TTL, and `ttl=math.inf`
+        makes it permanent. With `keep_ttl`, any TTL applies only to a new key.
 
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """
@@ -527,7 +527,7 @@ class Bucket:
     ) -> list[Entry | Error | None]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -541,7 +541,7 @@ class Bucket:
     ) -> list[Entry | None]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -555,7 +555,7 @@ class Bucket:
     ) -> list[Entry | Error | None]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
-        With `raise_on_error`, it waits for all keys and raises the first error in that order.
+        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
         """
     @overload
     def multi_put(
@@ -566,28 +566,12 @@ class Bucket:
         expires_at: _Moment | None = None,
         level: _Level | None = None,
         timeout: _Duration | None = None,
-        raise_on_error: Literal[False] = False,
-    ) -> list[Written | Error]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
-
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
-        """
-    @overload
-    def multi_put(
-        self,
-        entries: Mapping[Any, _Value] | Iterable[tuple[_Key, _Value]],
-        *,
-        ttl: _Duration | None = None,
-        expires_at: _Moment | None = None,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> list[Written]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+        """Stores a mapping or pairs, and returns a `Written` for each, in order.
 
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        This is not atomic. If keys fail, it waits for the others and raises an `Error` whose
+        `results` has a `Written` or an `Error` for each key. `raise_on_error=False` returns those.
         """
     @overload
     def multi_put(
@@ -600,10 +584,10 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: bool,
     ) -> list[Written | Error]:
-        """Stores a mapping or pairs, and returns a `Written` or an `Error` for each, in order.
+        """Stores a mapping or pairs, and returns a `Written` for each, in order.
 
-        This is not atomic. With `raise_on_error`, it waits for all keys and raises the first error
-        in that order. The other writes may have been applied, whatever that error's `outcome`.
+        This is not atomic. If keys fail, it waits for the others and raises an `Error` whose
+        `results` has a `Written` or an `Error` for each key. `raise_on_error=False` returns those.
         """
     @overload
     def multi_delete(
@@ -612,24 +596,11 @@ class Bucket:
         *,
         level: _Level | None = None,
         timeout: _Duration | None = None,
-        raise_on_error: Literal[False] = False,
-    ) -> list[Written | Error]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
-
-        This is not atomic. `raise_on_error` works as in `multi_put`.
-        """
-    @overload
-    def multi_delete(
-        self,
-        keys: Iterable[_Key],
-        *,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> list[Written]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+        """Deletes many keys, and returns a `Written` for each, in order.
 
-        This is not atomic. `raise_on_error` works as in `multi_put`.
+        This is not atomic, and it raises as `multi_put` does.
         """
     @overload
     def multi_delete(
@@ -640,9 +611,9 @@ class Bucket:
         timeout: _Duration | None = None,
         raise_on_error: bool,
     ) -> list[Written | Error]:
-        """Deletes many keys, and returns a `Written` or an `Error` for each, in order.
+        """Deletes many keys, and returns a `Written` for each, in order.
 
-        This is not atomic. `raise_on_error` works as in `multi_put`.
+        This is not atomic, and it raises as `multi_put` does.
         """
     def scan(
         self,
