@@ -9,7 +9,8 @@ const { called, connecting, entries, key, keys, options, value, words } = requir
 const { amount64, duration, encoded, json, size } = require('./given.cjs')
 const { Lock, acquired } = require('./lock.cjs')
 const { setLogger } = require('./log.cjs')
-const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, failedKeys, read } = require('./values.cjs')
+const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written } = require('./values.cjs')
+const { failedKeys, read } = require('./values.cjs')
 const { Watch } = require('./watch.cjs')
 
 const reading = options('level', 'timeoutMs', 'stale', 'signal')

@@ -3,7 +3,7 @@
 
 use annulet_simulator::seeds::{Seeds, long};
 use annulet_simulator::sim::directed::{self, purging, recovery};
-use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::sim::{Coverage, Fault, Options};
 
 const SEEDS: Seeds = Seeds {
     test: "repair::replicas_converge_recover_and_purge",

@@ -125,6 +125,10 @@ fn answer_bytes(answer: &Answer) -> usize {
             check_head(1, b"key", head);
             0
         }
+        Answer::FoundLength(found) => {
+            check_head(1, b"key", &found.head);
+            0
+        }
         Answer::FoundMany(found) => {
             for answers in (0..8).filter_map(|count| found.clone().read(count)) {
                 assert_eq!(FoundMany::new(&answers), *found);

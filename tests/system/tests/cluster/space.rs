@@ -78,7 +78,7 @@ async fn a_compaction_after_delete_prefix_leaves_no_expired_value() {
     };
     for mode in [Mode::Lww, Mode::Siblings] {
         let options = BucketOptions {
-            replicas: 1,
+            replicas: Some(1),
             ..BucketOptions::new(mode)
         };
         let bucket = admin.bucket(format!("files-{mode}"));

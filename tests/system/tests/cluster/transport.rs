@@ -239,3 +239,26 @@ async fn long_tier_a_silent_client_is_pinged_and_then_disconnected() {
         assert_eq!(next(&mut connection).await, expected);
     }
 }
+
+#[tokio::test]
+async fn a_header_read_has_the_length_of_a_value_that_it_does_not_fetch() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let sent = async || {
+        let mut bytes = 0.0;
+        for node in 0..3 {
+            bytes += wire::metric_of(&cluster, node, "annulet_sent_bytes_total").await;
+        }
+        bytes
+    };
+    for length in [0, 9, 1 << 20] {
+        let bucket = client.bucket("default");
+        let everywhere = annulet_tests::cluster::calls::write_at(annulet::Level::All);
+        let put = bucket.put_with("k", vec![7; length as usize], &everywhere);
+        put.await.unwrap();
+        let before = sent().await;
+        let head = bucket.head(b"k", &Default::default()).await.unwrap();
+        assert_eq!(head.unwrap().1, Some(length));
+        assert!(sent().await - before < f64::from(1 << 19));
+    }
+}

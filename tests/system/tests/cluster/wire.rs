@@ -239,26 +239,3 @@ async fn certificate_from_another_ca_is_rejected() {
     let next = ask(&cluster, 0, Some("tester"), &ops(&request(read(b"k")))).await;
     assert!(next.starts_with(b"HTTP/1.1 200 "));
 }
-
-#[tokio::test]
-async fn a_header_read_has_the_length_of_a_value_that_it_does_not_fetch() {
-    let cluster = Cluster::start(3).await;
-    let client = cluster.client().await;
-    let sent = async || {
-        let mut bytes = 0.0;
-        for node in 0..3 {
-            bytes += wire::metric_of(&cluster, node, "annulet_sent_bytes_total").await;
-        }
-        bytes
-    };
-    for length in [0, 9, 1 << 20] {
-        let bucket = client.bucket("default");
-        let everywhere = annulet_tests::cluster::calls::write_at(annulet::Level::All);
-        let put = bucket.put_with("k", vec![7; length as usize], &everywhere);
-        put.await.unwrap();
-        let before = sent().await;
-        let head = bucket.head(b"k", &Default::default()).await.unwrap();
-        assert_eq!(head.unwrap().1, Some(length));
-        assert!(sent().await - before < f64::from(1 << 19));
-    }
-}

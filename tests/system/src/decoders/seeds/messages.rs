@@ -12,7 +12,8 @@ use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::DEPTH_MAX;
 use annulet_protocol::message::{
-    Absent, Answer, Lacking, Operation, Read, Refusal, RefusalKind, Source, Touch, Written,
+    Absent, Answer, FoundLength, Lacking, Operation, Read, Refusal, RefusalKind, Source, Touch,
+    Written,
 };
 use annulet_protocol::placement::{Joint, Table};
 use annulet_protocol::scan::Page;
@@ -162,6 +163,13 @@ fn add_replies(seeds: &mut Seeds) {
     let copied = copied(&stored);
     let answers = [
         ("found_head", Answer::FoundHead(stored.head)),
+        (
+            "found_length",
+            Answer::FoundLength(Box::new(FoundLength {
+                head: stored.head,
+                length: 5,
+            })),
+        ),
         ("found", Answer::Found(stored)),
         ("absent", Answer::Absent(Absent { floor })),
         ("siblings", found_siblings(false)),
