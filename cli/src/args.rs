@@ -12,7 +12,7 @@ const GLOBAL: &str = "Global options";
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Common {
     /// Profile with the cluster's seeds and your certificate, or an annulet:// URL. Defaults to
-    /// $ANNULET_PROFILE, then $ANNULET_SEEDS or $ANNULET_URL, then .annulet/profile.toml in this
+    /// $ANNULET_SEEDS, $ANNULET_URL and $ANNULET_PROFILE, then .annulet/profile.toml in this
     /// directory or a parent, then annulet/profile.toml in your configuration directory
     #[arg(long, global = true, value_name = "FILE", help_heading = GLOBAL)]
     pub(crate) profile: Option<PathBuf>,
@@ -24,7 +24,7 @@ pub(crate) struct Common {
 /// Flags of every data command.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Target {
-    /// Bucket to use. Defaults to the profile's bucket, then `default`
+    /// Bucket to use. Defaults to the bucket of the URL or the profile, then `default`
     #[arg(long, value_name = "NAME")]
     pub(crate) bucket: Option<String>,
     /// Consistency level: one, quorum, all, local_quorum, each_quorum, available, or replica counts

@@ -26,42 +26,23 @@ pub(crate) struct Session {
 pub(crate) async fn client(common: &Common) -> Result<Client, Failure> {
     // A status command may connect to hundreds of nodes at once.
     annulet_server::raise_open_files();
-    Ok(options(common)?.connect().await?)
+    Ok(options(common).resolve()?.connect_eagerly().await?)
 }
 
-/// The settings from `--profile` and the environment. A command needs the cluster at once, so it
-/// ignores `lazy` in a URL.
-pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
-    let options = ConnectOptions {
+/// The settings of `--profile`, which the client completes from the environment.
+pub(crate) fn options(common: &Common) -> ConnectOptions {
+    ConnectOptions {
         profile: common.profile.clone(),
         ..ConnectOptions::default()
-    };
-    Ok(ConnectOptions {
-        lazy: false,
-        ..options.resolve()?
-    })
-}
-
-/// The same for a process that runs for long, and whose client should be able to read its profile
-/// again. Resolved options no longer name the profile.
-pub(crate) fn following_profile(common: &Common) -> Result<ConnectOptions, Failure> {
-    let given = ConnectOptions {
-        profile: common.profile.clone(),
-        ..ConnectOptions::default()
-    };
-    if given.resolve()?.lazy {
-        options(common)
-    } else {
-        Ok(given)
     }
 }
 
 /// Connects and selects the target bucket.
 pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session, Failure> {
-    let options = options(common)?;
+    let options = options(common).resolve()?;
     let profile_level = options.level;
     let has_region = options.region.as_ref().is_some_and(|name| !name.is_empty());
-    let client = options.connect().await?;
+    let client = options.connect_eagerly().await?;
     let named = target.bucket.as_deref();
     let bucket_name = named.unwrap_or(client.default_bucket()).to_owned();
     Ok(Session {

@@ -34,15 +34,14 @@ use std::time::Duration;
 /// Each setting comes from the first of these sources that has it:
 /// 1. these fields
 /// 2. [`url`](Self::url)
-/// 3. the profile that [`profile`](Self::profile) or `ANNULET_PROFILE` names
+/// 3. the profile that [`profile`](Self::profile) names
 /// 4. `ANNULET_SEEDS`, `ANNULET_CA`, `ANNULET_CERT`, `ANNULET_KEY` and `ANNULET_ADDRESS_MAP`
 /// 5. `ANNULET_URL`
-/// 6. the profile that [`Profile::find`](crate::Profile::find) finds by searching
+/// 6. the profile that `ANNULET_PROFILE` names, unless these options have seeds and credentials
+/// 7. a profile in one of the [usual directories](crate::Profile::find), if any is still missing
 ///
-/// A profile that `profile` does not name is read only if seeds or credentials are missing without
-/// it. Of the environment variables, only `ANNULET_ADDRESS_MAP` applies if the seeds come from a
-/// profile, or if a profile is named and read. `ANNULET_URL` does not apply if these options give
-/// seeds.
+/// Variables that name different clusters are refused. So is an `ANNULET_URL` that would add
+/// settings to another cluster than its own, or whose bucket differs from that of `profile`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -136,6 +135,14 @@ impl ConnectOptions {
         self.resolve_with(&[])?.prepare()?.connect().await
     }
 
+    /// [`connect`](Self::connect) for the CLI, which ignores `lazy`. This method is not stable.
+    #[doc(hidden)]
+    pub async fn connect_eagerly(&self) -> Result<Client> {
+        let mut options = self.resolve_with(&[])?;
+        options.lazy = false;
+        options.prepare()?.connect().await
+    }
+
     /// Returns these options completed from the URL, the environment and the profile: the settings
     /// that [`connect`](Self::connect) would use.
     ///
@@ -152,7 +159,8 @@ impl ConnectOptions {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if a source is malformed, or none has the seeds or one of the credentials.
+    /// `InvalidInput` if a source is malformed, two contradict each other, or none has the seeds
+    /// or one of the credentials.
     pub fn resolve(&self) -> Result<Self> {
         Ok(Self {
             profile: None,

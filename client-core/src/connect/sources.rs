@@ -4,6 +4,7 @@ use super::{ConnectOptions, invalid, url};
 use crate::pem::Pem;
 use crate::profile::{PROFILE_VARIABLE, Profile};
 use annulet_coordinator::{Error, Result};
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,25 +46,28 @@ pub(super) fn resolve(
         .address_map
         .as_deref()
         .map_or(Ok(()), url::check_map)?;
-    let mut named = options.profile.take();
+    let named = options.profile.take();
     for text in [options.url.take(), as_profile].into_iter().flatten() {
         options = options.or(url::parse(&text)?);
     }
     if options.address_map.is_none() {
         options.address_map = parsed(environment, ADDRESS_MAP, url::parse_map)?;
     }
-    if named.is_none() && !options.is_complete() {
-        named = environment.variable(PROFILE_VARIABLE).map(PathBuf::from);
-    }
+    let of_url = parsed(environment, URL, url::parse)?.unwrap_or_default();
     if let Some(path) = named {
-        return Ok(options.or_profile(Profile::load(&path)?, &path));
+        let profile = Profile::load(&path)?;
+        if let (None, Some(one), Some(other)) = (&options.bucket, &profile.bucket, &of_url.bucket)
+            && one != other
+        {
+            return Err(invalid(format!(
+                "{URL} names bucket `{other}`, but the profile {} names `{one}`: unset {URL}, or \
+                 remove `bucket` from the profile",
+                path.display()
+            )));
+        }
+        options = options.or_profile(profile, &path);
     }
-    if options.seeds.is_none() {
-        options.seeds = parsed(environment, SEEDS, url::parse_seeds)?;
-        options = options.or_variables(environment, true)?;
-    } else if !options.is_complete() {
-        options = options.or_variables(environment, false)?;
-    }
+    options = options.or_environment(environment, of_url)?;
     if options.is_complete() {
         return Ok(options);
     }
@@ -104,29 +108,62 @@ impl ConnectOptions {
         self.missing().next().is_none()
     }
 
-    /// Adds the credentials of the environment, and its URL if `with_url`. Without seeds they are
-    /// left out, so that a stray variable does not change a program that finds a profile.
-    fn or_variables(self, environment: &impl Environment, with_url: bool) -> Result<Self> {
-        let is_url = |value: OsString| url::is_url(&value.to_string_lossy());
-        let mut of_url = None;
-        if with_url && environment.variable(URL).is_some_and(is_url) {
-            of_url = parsed(environment, URL, url::parse)?;
-        }
-        let of_url = of_url.unwrap_or_default();
-        if self.seeds.is_none() && of_url.seeds.is_none() {
-            return Ok(self);
-        }
+    /// Adds the variables, `ANNULET_URL` and the profile that `ANNULET_PROFILE` names.
+    fn or_environment(self, environment: &impl Environment, of_url: Self) -> Result<Self> {
         let pem = |name| {
             let value = environment.variable(name)?.into_string();
             Some(value.map_or_else(|path| Pem::File(path.into()), Pem::from))
         };
         let variables = Self {
+            seeds: parsed(environment, SEEDS, url::parse_seeds)?,
             ca: pem(CA),
             cert: pem(CERT),
             key: pem(KEY),
             ..Self::default()
         };
-        Ok(self.or(variables).or(of_url))
+        // Complete arguments take the place of that profile.
+        let path = environment.variable(PROFILE_VARIABLE);
+        let path = path.filter(|_| !self.is_complete()).map(PathBuf::from);
+        let profile = path.as_deref().map(Profile::load).transpose()?;
+        let without_url = self.clone().or(variables.clone());
+        let options = without_url.clone().or(of_url.clone());
+        let of_profile = profile.as_ref().map(|profile| profile.seeds.clone());
+        let rivals = match &self.seeds {
+            // The arguments choose the cluster, and replace every setting of the URL.
+            Some(_) if options == without_url => vec![],
+            Some(_) => vec![(URL, of_url.seeds), ("an argument", self.seeds)],
+            None => vec![
+                (SEEDS, variables.seeds),
+                (URL, of_url.seeds),
+                (PROFILE_VARIABLE, of_profile),
+            ],
+        };
+        options.check_one_cluster(&rivals)?;
+        Ok(match profile.zip(path) {
+            Some((profile, path)) => options.or_profile(profile, &path),
+            None => options,
+        })
+    }
+
+    /// Refuses two sources without a common seed, because one of them would have to be ignored.
+    fn check_one_cluster(&self, sources: &[(&str, Option<Vec<String>>)]) -> Result<()> {
+        let pairs = self.address_map.iter().flatten();
+        let map: HashMap<_, _> = pairs.map(|(advertised, dial)| (advertised, dial)).collect();
+        let dialled = |seed: &String| map.get(seed).unwrap_or(&seed).to_ascii_lowercase();
+        let mut earlier: Vec<(&str, HashSet<String>)> = Vec::new();
+        for (name, seeds) in sources {
+            let Some(seeds) = seeds else { continue };
+            let seeds: HashSet<_> = seeds.iter().map(dialled).collect();
+            if let Some((other, _)) = earlier.iter().find(|(_, one)| one.is_disjoint(&seeds)) {
+                return Err(invalid(format!(
+                    "{other} and {name} have no seed in common, so they may name different \
+                     clusters: remove one of them; to set only a bucket, write \
+                     {URL}=annulet:///BUCKET"
+                )));
+            }
+            earlier.push((name, seeds));
+        }
+        Ok(())
     }
 
     fn or_profile(mut self, mut profile: Profile, path: &Path) -> Self {

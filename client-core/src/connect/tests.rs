@@ -49,7 +49,7 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
     let path = write_profile(directory.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
     let url = ("ANNULET_URL", "annulet://env:1/env?ca=env&cert=env&key=env");
-    let seeds = ("ANNULET_SEEDS", "var:1, b:2");
+    let seeds = ("ANNULET_SEEDS", "var:1, env:1");
     let key = ("ANNULET_KEY", "var");
     let none = ConnectOptions::default();
     check(&none, &Fake(&[], true), ["found:1", "found", "found"]);
@@ -66,14 +66,10 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
     let cert = ("ANNULET_CERT", "var");
     check(
         &partial,
-        &Fake(&[url, ca, cert, key], true),
+        &Fake(&[seeds, ca, cert, key], true),
         ["url:1", "var", ""],
     );
-    check(
-        &partial,
-        &Fake(&[profile, key], true),
-        ["url:1", "all.pem", ""],
-    );
+    check(&partial, &Fake(&[profile, key], true), ["url:1", "var", ""]);
     check(
         &with_url("annulet:///b"),
         &Fake(&[url], false),
@@ -93,25 +89,94 @@ fn each_setting_comes_from_the_first_source_that_has_it() {
 }
 
 #[test]
-fn variables_do_not_change_a_program_that_has_its_profile() {
+fn the_bucket_of_the_url_variable_applies_in_every_combination_or_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = write_profile(directory.path(), "own:1");
+    let with_profile = |profile: PathBuf| ConnectOptions {
+        profile: Some(profile),
+        ..Default::default()
+    };
+    let complete = "annulet://own:1?ca=a&cert=a&key=a";
+    let arguments = [
+        ConnectOptions::default(),
+        with_url("annulet://own:1"),
+        with_url(complete),
+        with_profile(complete.into()),
+        with_profile(path.clone()),
+    ];
+    let others = [
+        ("ANNULET_PROFILE", path.to_str().unwrap()),
+        ("ANNULET_SEEDS", "own:1"),
+        ("ANNULET_KEY", "var"),
+    ];
+    for options in &arguments {
+        for (subset, host) in (0..8).flat_map(|n| ["", "b:1,OWN:1", "other:1"].map(|h| (n, h))) {
+            let url = format!("annulet://{host}/pages?timeout_ms=7");
+            let mut variables = vec![("ANNULET_URL", url.as_str())];
+            variables.extend((0..3).filter(|n| subset >> n & 1 == 1).map(|n| others[n]));
+            let environment = Fake(&variables, true);
+            let resolved = resolve(options.clone(), &environment);
+            let case = format!("{options:?} {variables:?}: {resolved:?}");
+            let names_cluster = *options != arguments[0] || subset & 3 != 0;
+            if host == "other:1" && names_cluster {
+                assert!(case.contains("no seed in common"), "{case}");
+                continue;
+            }
+            let mut resolved = resolved.expect(&case);
+            assert_eq!(resolved.bucket.as_deref(), Some("pages"), "{case}");
+            assert_eq!(resolved.timeout, Some(Duration::from_millis(7)), "{case}");
+            resolved.profile = None;
+            assert_eq!(resolve(resolved.clone(), &environment), Ok(resolved));
+        }
+    }
+}
+
+#[test]
+fn variables_replace_the_settings_of_a_profile_unless_it_is_an_argument() {
     let directory = tempfile::tempdir().unwrap();
     let path = write_profile(directory.path(), "named:1");
     let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
-    let (url, key) = (("ANNULET_URL", "annulet://env:1/env"), ("ANNULET_KEY", "x"));
+    let key = ("ANNULET_KEY", "var");
     let none = ConnectOptions::default();
-    let expected = ["named:1", "all.pem", ""];
-    check(&none, &Fake(&[profile, url, key], true), expected);
+    check(&none, &Fake(&[key], true), ["found:1", "var", "found"]);
+    check(&none, &Fake(&[profile, key], true), ["named:1", "var", ""]);
+    let tunnel = [
+        profile,
+        ("ANNULET_SEEDS", "tunnel:1"),
+        ("ANNULET_ADDRESS_MAP", "named:1=tunnel:1"),
+    ];
+    check(&none, &Fake(&tunnel, true), ["tunnel:1", "all.pem", ""]);
     let named = ConnectOptions {
         profile: Some(path.clone()),
         ..Default::default()
     };
-    check(&named, &Fake(&[url, key], true), expected);
-    let unrelated = ("ANNULET_URL", "https://gateway");
-    check(
-        &none,
-        &Fake(&[unrelated, key], true),
-        ["found:1", "found", "found"],
-    );
+    let url = ("ANNULET_URL", "annulet://env:1?ca=a&cert=a&key=a");
+    let all = [url, key, ("ANNULET_SEEDS", "var:1")];
+    check(&named, &Fake(&all, true), ["named:1", "all.pem", ""]);
+}
+
+#[test]
+fn contradicting_sources_and_a_foreign_url_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("shop.toml");
+    let text = "seeds=['a:1']\nca='a'\ncert='a'\nkey='a'\nbucket='users'";
+    std::fs::write(&path, text).unwrap();
+    let check = |profile: Option<&PathBuf>, variables: &[_], cause: &str| {
+        let options = ConnectOptions {
+            profile: profile.cloned(),
+            ..Default::default()
+        };
+        let error = resolve(options, &Fake(variables, true)).unwrap_err();
+        assert!(error.message().contains(cause), "{error}");
+    };
+    let pages = ("ANNULET_URL", "annulet:///pages");
+    check(Some(&path), &[pages], "remove `bucket`");
+    let profile = ("ANNULET_PROFILE", path.to_str().unwrap());
+    let seeds = ("ANNULET_SEEDS", "b:1");
+    check(None, &[profile, seeds], "ANNULET_SEEDS and ANNULET_PROFILE");
+    for url in ["annulet:/pages", "https://gateway"] {
+        check(Some(&path), &[("ANNULET_URL", url)], "must start with");
+    }
 }
 
 #[test]

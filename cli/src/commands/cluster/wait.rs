@@ -45,7 +45,7 @@ pub(super) async fn run(shown: &StatusArgs, common: &Common) -> Result<Exit, Fai
 /// Returns a client of the healthy cluster. Until then, `why` holds the latest reason to wait.
 async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Client, Failure> {
     annulet_server::raise_open_files();
-    let options = connect::options(common)?;
+    let options = connect::options(common).resolve()?;
     let mut noted = (String::new(), None);
     let started = clock::now();
     let mut note = |(reason, cause): (String, Option<Reason>)| {
@@ -64,7 +64,7 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
     };
     let pause = || sleep(((clock::now() - started) / 10).clamp(PAUSE_MIN, PAUSE_MAX));
     let client = loop {
-        match options.clone().connect().await {
+        match options.connect_eagerly().await {
             Ok(client) => break client,
             Err(error) => note(transient(error)?),
         }

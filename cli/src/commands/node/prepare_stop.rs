@@ -33,7 +33,7 @@ pub(super) async fn run(args: &PrepareStopArgs, common: &Common) -> Result<Exit,
     if settle > SETTLE_MAX {
         return Err(Failure::usage("--settle must be at most 1h"));
     }
-    let options = connect::options(common)?;
+    let options = connect::options(common).resolve()?;
     let mut wait = Wait {
         address: args.node.clone(),
         reasons: vec!["the node has not answered".to_owned()],
@@ -86,7 +86,7 @@ impl Wait {
     async fn connect(&mut self, mut options: ConnectOptions) -> Result<Client, Failure> {
         let is_seed = options.seeds.iter().flatten().any(|s| *s == self.address);
         let client = loop {
-            match options.connect().await {
+            match options.connect_eagerly().await {
                 Ok(client) => break client,
                 // In a pod the node is its only seed, so there is no view if it is down.
                 Err(error) if is_seed && error.is_retryable() => {
