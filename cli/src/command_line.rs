@@ -27,11 +27,8 @@ use crate::transfer::export::ExportArgs;
 use crate::transfer::import::ImportArgs;
 use crate::transfer::restore::RestoreArgs;
 use crate::ui::UiArgs;
-use crate::{output, units};
-use annulet::Ttl;
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::io::IsTerminal;
-use std::time::Duration;
 
 /// A distributed key-value store: thin servers, smart clients
 #[derive(Parser, Debug)]
@@ -120,7 +117,7 @@ pub(crate) enum Command {
 }
 
 impl Cli {
-    /// Parses the arguments, and warns of likely mistakes in them.
+    /// Parses the arguments.
     pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
         let mut parser = Self::command();
         if !std::io::stdout().is_terminal() {
@@ -131,9 +128,6 @@ impl Cli {
         let mut cli = Self::from_arg_matches(&matches)?;
         if let Command::Status(args) = cli.command {
             cli.command = Command::Cluster(ClusterCommand::Status(args));
-        }
-        if !cli.common.json {
-            warn_of_months(&matches);
         }
         Ok(cli)
     }
@@ -150,20 +144,6 @@ impl Command {
             Self::Cluster(command) => command.stops_with_reader(),
             _ => false,
         }
-    }
-}
-
-fn warn_of_months(matches: &ArgMatches) {
-    let ids = matches.ids().map(clap::Id::as_str);
-    let durations = ids.filter(|id| {
-        matches.try_get_one::<Ttl>(id).is_ok() || matches.try_get_one::<Duration>(id).is_ok()
-    });
-    let values = durations.filter_map(|id| matches.get_raw(id)).flatten();
-    for warning in values.filter_map(|text| units::months_warning(text.to_str()?)) {
-        output::warning(&warning);
-    }
-    if let Some((_, matches)) = matches.subcommand() {
-        warn_of_months(matches);
     }
 }
 

@@ -5,18 +5,6 @@ use std::time::Duration;
 pub(crate) use annulet_gateway::text::{duration, ttl};
 pub(crate) use annulet_server::config::size::parse as size;
 
-/// A warning if a valid duration has the unit `M`, which is easily mistaken for minutes.
-pub(crate) fn months_warning(text: &str) -> Option<String> {
-    let mut units = text.split(|c: char| !c.is_alphabetic());
-    let length = duration(text)
-        .ok()
-        .filter(|_| units.any(|unit| unit == "M"))?;
-    Some(format!(
-        "`{text}` is {} days, because `M` means months; write `m` for minutes, or `months`",
-        length.as_secs() / 86_400
-    ))
-}
-
 /// A duration as flags accept it, such as `7d` or `1h 30m`. The largest unit is the day.
 pub(crate) fn format_duration(duration: Duration) -> String {
     let days = duration.as_secs() / 86_400;
@@ -54,6 +42,8 @@ mod tests {
             "NaN",
             "inf",
             "1e300",
+            "30M",
+            "1h 30M",
         ] {
             assert!(duration(bad).is_err(), "{bad}");
         }

@@ -50,6 +50,9 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     };
     match parsed {
         Some(Duration::ZERO) => Err("the duration must be longer than zero".to_owned()),
+        Some(_) if text.contains('M') => {
+            Err("the unit M is ambiguous: write `min` for minutes, or `months`".to_owned())
+        }
         Some(duration) => Ok(duration),
         None => {
             Err("expected a duration such as 500ms, 90s or 1h; a bare number is seconds".to_owned())

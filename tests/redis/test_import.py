@@ -139,8 +139,9 @@ def test_flags_select_keys_and_a_note_names_data_that_is_not_copied(
     call(valkey, "HSETEX", "h", "EX", 9000, "FIELDS", 1, "f", "v", db=3)
     call(valkey, "RPUSH", "jobs", "job")
     flags = ["--redis-match", "a*", "--prefix", "p:", "--ttl", "1h"]
-    note = importer.report(f"{valkey.url}/3", *flags)["note"]
-    assert "TTLs of hash fields are not copied" in note
+    assert "--allow-no-expiry" in importer.text(f"{valkey.url}/3", *flags, code=2)
+    assert call(gateway, "KEYS", "*") == []
+    note = importer.report(f"{valkey.url}/3", *flags, "--allow-no-expiry")["note"]
     assert "commands that the gateway lacks: HSETEX, RPUSH;" in note
     assert note.endswith("these have keys: 0")
     assert call(gateway, "KEYS", "*") == [b"p:a"]

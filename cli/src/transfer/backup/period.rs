@@ -22,7 +22,7 @@ impl Period {
                 "the `m` in `{text}` means minutes; write `months`, or `min` for minutes"
             ))
         } else {
-            units::months_warning(text)
+            None
         };
         Ok(Self { length, doubt })
     }
@@ -30,13 +30,10 @@ impl Period {
 
 /// Parses `--keep`, and refuses a period that is probably far shorter than intended.
 pub(super) fn keep(text: &str) -> Result<Duration, String> {
-    match Period::parse(text)? {
-        Period {
-            doubt: Some(doubt), ..
-        } if units::months_warning(text).is_none() => {
-            Err(format!("{doubt}; --keep-last takes a number of backups"))
-        }
-        period => Ok(period.length),
+    let period = Period::parse(text)?;
+    match period.doubt {
+        Some(doubt) => Err(format!("{doubt}; --keep-last takes a number of backups")),
+        None => Ok(period.length),
     }
 }
 
@@ -53,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_count_or_months_in_place_of_a_period_is_refused() {
-        for text in ["30", "3599", "0.5", "6m", "1y 6m", "1m 15d", "1y6m"] {
+        for text in ["30", "3599", "0.5", "6m", "1y 6m", "1m 15d", "1y6m", "1M"] {
             assert!(keep(text).unwrap_err().contains("write `"), "{text}");
         }
         for (text, seconds) in [
@@ -64,7 +61,6 @@ mod tests {
             ("1h 30m", 5400),
             ("1d 1m", 86_460),
             ("1m 30s", 90),
-            ("1M", 2_630_016),
             ("1month", 2_630_016),
         ] {
             assert_eq!(keep(text), Ok(Duration::from_secs(seconds)), "{text}");

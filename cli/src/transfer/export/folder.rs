@@ -24,6 +24,8 @@ pub(super) struct FolderSink {
     /// Whether written files must be durable once [`Self::sync`] returns.
     durable: bool,
     unsynced: bool,
+    /// Whether a key that expires is written, although its file never does.
+    pub(super) drops_ttls: bool,
     /// The exact names in each directory, by its path. `None` on a case-sensitive file system.
     exact_names: Option<HashMap<PathBuf, Names>>,
 }
@@ -54,6 +56,7 @@ impl FolderSink {
             replace,
             durable,
             unsynced: false,
+            drops_ttls: false,
         })
     }
 
@@ -66,6 +69,10 @@ impl FolderSink {
             let values = entry.siblings.len();
             let why = format!("it has {values} concurrent values, but a file can hold only one");
             return Err(WriteError::Skipped(why));
+        }
+        if entry.expires_at_ms.is_some() && !self.drops_ttls {
+            let why = "it expires, but a file has no TTL; --drop-ttls writes it without one";
+            return Err(WriteError::Skipped(why.to_owned()));
         }
         let mut components = components(&entry.key).map_err(WriteError::Skipped)?;
         let Some(name) = components.pop() else {

@@ -37,6 +37,9 @@ pub(crate) struct ExportArgs {
     /// file is not overwritten
     #[arg(long)]
     force: bool,
+    /// In a directory, also write the keys that expire. Their files have no TTL
+    #[arg(long)]
+    drop_ttls: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -51,9 +54,9 @@ JSON Lines: one object per record, with key, value and, if it expires, expires_a
 not UTF-8 is in key_base64 or value_base64 instead.
 CSV: the columns are key,value,key_base64,value_base64,expires_at_ms. The base64 columns are used \
 for data that is not UTF-8 or that a spreadsheet could run as a formula.
-Directory (--format folder): one file per key; slashes in a key form subdirectories. TTLs are not \
-preserved. A key is skipped, and the exit code is 3, if it has concurrent values or cannot have \
-its own path, as on a case-insensitive file system. JSON Lines supports every key.
+Directory (--format folder): one file per key; slashes in a key form subdirectories. A key is \
+skipped, and the exit code is 3, if it expires, has concurrent values or cannot have its own path, \
+as on a case-insensitive file system. JSON Lines supports every key.
 Concurrent values of a key are exported as separate records, each with its own expiry, and become \
 siblings again when imported.";
 
@@ -91,8 +94,12 @@ fn destination(args: &ExportArgs) -> Result<Destination, Failure> {
         path: args.path.clone(),
         format: format_of(args)?,
         force: args.force,
+        drops_ttls: args.drop_ttls,
         resumable: args.resume.is_some(),
     };
+    if args.drop_ttls && destination.format != Format::Folder {
+        return Err(Failure::usage("--drop-ttls applies only to a directory"));
+    }
     if destination.is_standard_output() {
         if args.resume.is_some() {
             return Err(Failure::usage("cannot resume an export to standard output")
@@ -325,6 +332,7 @@ mod tests {
                 format,
                 resume: None,
                 force: false,
+                drop_ttls: false,
                 target: Target {
                     bucket: None,
                     level: None,

@@ -21,6 +21,7 @@ pub(super) struct Destination {
     pub(super) format: Format,
     /// Whether existing output may be replaced.
     pub(super) force: bool,
+    pub(super) drops_ttls: bool,
     /// Whether `--resume` was given.
     pub(super) resumable: bool,
 }
@@ -112,7 +113,8 @@ impl Sink {
         let path = destination.path.as_path();
         if destination.format == Format::Folder {
             let replace = destination.force || length.is_some();
-            let sink = FolderSink::open(path, replace, destination.resumable)?;
+            let mut sink = FolderSink::open(path, replace, destination.resumable)?;
+            sink.drops_ttls = destination.drops_ttls;
             return Ok(Self::Folder(sink));
         }
         let temporary = match destination.replaced(length) {
@@ -360,6 +362,7 @@ mod tests {
             format: Format::Csv,
             force: true,
             resumable: false,
+            drops_ttls: false,
         }
     }
 

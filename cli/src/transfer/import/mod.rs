@@ -10,7 +10,8 @@ mod warnings;
 
 use self::reach::Reach;
 use self::rows::redis::{RedisArgs, RedisRows};
-use self::rows::{Broken, ExpiryFields, Fields, JsonLayout, Layout, Row, Rows, Shape, dumps};
+use self::rows::{Broken, ExpiryFields, Fields, JsonLayout, Layout, Notation};
+use self::rows::{Row, Rows, Shape, dumps};
 use self::silent::Silent;
 use self::store::{Destination, Outcome};
 use self::summary::{Done, RowResult, RowStatus, Summary};
@@ -30,7 +31,7 @@ use clap::Args;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -83,7 +84,8 @@ const HELP: &str = "\
 A file written by `annulet export` needs no --key. Its records keep their expiry: records without \
 one never expire, and expired records are skipped and counted.
 The JSON of `consul kv export` and `etcdctl get -w json` needs no --key either, and is decoded.
-In other files, a row's expiry applies only if --expires-at or --ttl-field names its field.
+In other files, a row's expiry applies only if --expires-at or --ttl-field names its field. \
+An unused or ambiguous expiry is refused, with the flag that settles it.
 Names of columns and fields match regardless of case and surrounding spaces. Blank rows are skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
 links are not followed.
@@ -178,6 +180,11 @@ impl Source {
         let path = args.path.as_path();
         if args.is_url() {
             let rows = RedisRows::open(&path.to_string_lossy(), &args.redis, &args.prefix)?;
+            if rows.has_field_ttls && !args.expiry.allow_no_expiry {
+                let why = "the database has hash fields with a TTL, which cannot be copied";
+                let advice = "pass --allow-no-expiry to let them expire only with their key";
+                return Err(Failure::usage(why).advise(advice));
+            }
             return Ok(Self {
                 format: "redis",
                 length: rows.keys,
@@ -188,8 +195,8 @@ impl Source {
         let format = format_of(args)?;
         if format != Format::Csv && args.layout != Layout::default() {
             return Err(Failure::usage(
-                "--delimiter, --header-line, --no-header, --columns, --escape, --keep-spaces and \
-                 --no-quoting apply only to CSV",
+                "--delimiter, --header-line, --no-header, --columns, --escape, --keep-spaces, \
+                 --no-quoting and --quoted-newlines apply only to CSV",
             ));
         }
         if format != Format::Jsonl && args.json_layout != JsonLayout::default() {
@@ -213,18 +220,32 @@ impl Source {
                 modified_ms: None,
             });
         }
-        let file = File::open(path).map_err(|error| Failure::unreadable(path, &error))?;
-        let about = file
-            .metadata()
-            .map_err(|error| Failure::unreadable(path, &error))?;
+        Self::of_file(format, args)
+    }
+
+    fn of_file(format: Format, args: &ImportArgs) -> Result<Self, Failure> {
+        let path = args.path.as_path();
+        let name = path.to_string_lossy();
+        let unreadable = |error| Failure::unreadable(path, &error);
+        let mut file = File::open(path).map_err(unreadable)?;
+        let about = file.metadata().map_err(unreadable)?;
         if about.is_dir() {
             return Err(Failure::usage(format!("{} is a directory", path.display()))
                 .advise("specify a file, or use --format folder"));
         }
+        // A file is checked before its first row is stored. A pipe can be read only once.
+        if about.is_file() && !args.resume.as_ref().is_some_and(|state| state.exists()) {
+            let whole =
+                Self::of_stream(file.try_clone().map_err(unreadable)?, &name, format, args)?;
+            if let Some(why) = whole.rows.find_refusal() {
+                return Err(Failure::usage(format!("{name}: {why}")));
+            }
+            file.rewind().map_err(unreadable)?;
+        }
         Ok(Self {
             length: Some(about.len()),
             modified_ms: modified_ms(&about),
-            ..Self::of_stream(file, &path.to_string_lossy(), format, args)?
+            ..Self::of_stream(file, &name, format, args)?
         })
     }
 
@@ -274,6 +295,10 @@ impl ImportArgs {
             let why = "--value, --expires-at and --ttl-field require --key or --map";
             return Err(Failure::usage(why));
         }
+        if self.expiry.notation != Notation::default() && !self.has_expiry_fields() {
+            let why = "the flags that interpret an expiry require --expires-at or --ttl-field";
+            return Err(Failure::usage(why));
+        }
         if self.is_url() {
             let has_file_flags = self.format.is_some()
                 || self.key.is_some()
@@ -298,7 +323,7 @@ impl ImportArgs {
     }
 
     fn has_expiry_fields(&self) -> bool {
-        self.expiry != ExpiryFields::default()
+        self.expiry.names().next().is_some()
     }
 
     fn has_extension(&self, name: &str) -> bool {
@@ -347,6 +372,7 @@ impl ImportArgs {
             },
             map_value: self.value.clone().filter(|_| self.json_layout.map),
             expiry: self.expiry.clone(),
+            has_ttl: self.ttl.is_some(),
             is_tsv: self.is_tsv(),
             prefix: self.prefix.clone(),
             layout: self.layout.clone(),
@@ -403,7 +429,11 @@ fn open_state(
     add("value", args.value.as_deref().into());
     add("prefix", args.prefix.as_str().into());
     // Only if given, so that state files of releases without these flags still match.
-    if args.layout != Layout::default() {
+    let layout = Layout {
+        quoted_newlines: false,
+        ..args.layout.clone()
+    };
+    if layout != Layout::default() {
         add("delimiter", args.layout.delimiter.into());
         add("header_line", args.layout.header_line.into());
         add("keep_spaces", args.layout.keep_spaces.into());
@@ -422,6 +452,9 @@ fn open_state(
     if args.has_expiry_fields() {
         add("expires_at", args.expiry.expires_at.as_deref().into());
         add("ttl_field", args.expiry.ttl_field.as_deref().into());
+    }
+    if args.expiry.notation != Notation::default() {
+        add("notation", format!("{:?}", args.expiry.notation).into());
     }
     if !args.layout.columns.is_empty() {
         add("columns", args.layout.columns.as_slice().into());
@@ -523,6 +556,12 @@ impl Import {
 
     /// Stores a chunk, and returns the result of each row in input order.
     async fn store(&mut self, chunk: Chunk) -> Result<Vec<RowResult>, Failure> {
+        if let Some(why) = chunk.warnings.refusal {
+            return Err(match self.summary.done().rows() + self.summary.rows_now() {
+                0 => Failure::usage(why),
+                _ => Failure::failed(format!("{why}; the keys that were stored so far remain")),
+            });
+        }
         let rows = chunk.items.iter().flatten();
         let bytes: usize = rows.map(|row| row.key.len() + row.value.len()).sum();
         let keys = chunk.items.len() as u64;

@@ -8,7 +8,7 @@ pub(super) mod redis;
 mod source;
 mod table;
 
-pub(super) use self::expiry::ExpiryFields;
+pub(super) use self::expiry::{ExpiryFields, Notation};
 use self::folder::FolderRows;
 use self::lines::JsonRows;
 use self::redis::{Losses, RedisRows};
@@ -35,6 +35,8 @@ pub(super) struct Shape {
     /// With `--map`, the field of each entry that holds the value.
     pub(super) map_value: Option<String>,
     pub(super) expiry: ExpiryFields,
+    /// Whether `--ttl` was given.
+    pub(super) has_ttl: bool,
     /// Whether the file's extension implies tabs.
     pub(super) is_tsv: bool,
     /// The prefix to add to every key.
@@ -71,6 +73,9 @@ pub(super) struct Layout {
     /// Read quotes in a CSV or TSV file as ordinary text, so that each line is one row
     #[arg(long)]
     pub(super) no_quoting: bool,
+    /// Keep the lines of a quoted CSV field together, even if each looks like a row
+    #[arg(long, conflicts_with = "no_quoting")]
+    pub(super) quoted_newlines: bool,
     /// Read a CSV file without a header row. Its columns are named 1, 2, 3 and so on
     #[arg(long, conflicts_with_all = ["header_line", "columns"])]
     pub(super) no_header: bool,
@@ -270,6 +275,23 @@ impl Rows {
             Self::Jsonl(rows) => std::mem::take(&mut rows.warnings),
             Self::Folder(_) | Self::Redis(_) => Warnings::default(),
         }
+    }
+
+    /// Reads the rows only to find a reason to refuse them.
+    pub(super) fn find_refusal(mut self) -> Option<String> {
+        let mut is_over = match &self {
+            Self::Csv(rows) => rows.is_export(),
+            Self::Jsonl(rows) => rows.is_export(),
+            Self::Folder(_) | Self::Redis(_) => true,
+        };
+        while !is_over {
+            let next = self.next();
+            if let Some(why) = self.take_warnings().refusal {
+                return Some(why);
+            }
+            is_over = next.is_none_or(|row| row.is_err_and(|broken| broken.is_last));
+        }
+        None
     }
 
     /// How many bytes, or Redis keys, were read so far.

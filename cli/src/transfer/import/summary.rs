@@ -243,13 +243,11 @@ impl Summary {
             }
             output::line(&self.to_text())?;
         }
-        Ok(
-            if self.counts.problems() > 0 || self.stopped || self.losses.evicted > 0 {
-                Exit::Failed
-            } else {
-                Exit::Done
-            },
-        )
+        let lacks_rows = self.losses.evicted > 0 || self.warnings.lacks_rows();
+        if self.counts.problems() > 0 || self.stopped || lacks_rows {
+            return Ok(Exit::Failed);
+        }
+        Ok(Exit::Done)
     }
 
     fn warning_messages(&self) -> Vec<String> {

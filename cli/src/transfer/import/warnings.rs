@@ -1,4 +1,5 @@
-//! Warnings about input that is valid but probably a mistake. Memory use is bounded.
+//! Warnings about input that is valid but probably a mistake, and refusals of ambiguous input.
+//! Memory use is bounded.
 
 use super::rows::Position;
 use crate::transfer::counted;
@@ -21,23 +22,18 @@ pub(super) enum Warning {
     ResemblesBase64,
     DecodedMarked,
     DecodedToBinary,
-    DroppedLease,
     KeysOnly,
     /// The least number of keys that the pages of an etcd dump lack.
     MissingPages(u64),
-    /// What the rows had, and how it was read.
-    GuessedExpiry(&'static str),
-    /// No row has the field of this name, which a flag names.
-    MissingField(String),
-    UnusedExpiry {
-        name: String,
-        flag: &'static str,
-    },
 }
 
 /// The number of rows with each warning, and the first of those rows.
 #[derive(Debug, Default)]
-pub(super) struct Warnings(BTreeMap<Warning, (u64, Vec<Position>)>);
+pub(super) struct Warnings {
+    found: BTreeMap<Warning, (u64, Vec<Position>)>,
+    /// The first reason not to store these rows. It names the flags that settle it.
+    pub(super) refusal: Option<String>,
+}
 
 /// Warnings that hold only if no other row disproves them.
 #[derive(Default)]
@@ -60,14 +56,25 @@ impl Warnings {
         self.add_many(warning, 0, Vec::new());
     }
 
+    pub(super) fn refuse(&mut self, why: String) {
+        self.refusal.get_or_insert(why);
+    }
+
+    /// Whether the input says that it is incomplete.
+    pub(super) fn lacks_rows(&self) -> bool {
+        let mut found = self.found.keys();
+        found.any(|warning| matches!(warning, Warning::MissingPages(_)))
+    }
+
     pub(super) fn append(&mut self, later: Self) {
-        for (warning, (count, positions)) in later.0 {
+        self.refusal = self.refusal.take().or(later.refusal);
+        for (warning, (count, positions)) in later.found {
             self.add_many(warning, count, positions);
         }
     }
 
     pub(super) fn messages(&self) -> Vec<String> {
-        let messages = self.0.iter().map(|(warning, (count, positions))| {
+        let messages = self.found.iter().map(|(warning, (count, positions))| {
             let mut positions: Vec<String> = positions.iter().map(Position::to_string).collect();
             positions.extend((*count > positions.len() as u64).then(|| "...".to_owned()));
             let rows = format!("{} ({})", counted(*count, "row"), positions.join(", "));
@@ -77,14 +84,7 @@ impl Warnings {
     }
 
     fn add_many(&mut self, warning: Warning, count: u64, positions: Vec<Position>) {
-        let is_unused = |warning: &&Warning| matches!(warning, Warning::UnusedExpiry { .. });
-        if is_unused(&&warning)
-            && !self.0.contains_key(&warning)
-            && self.0.keys().filter(is_unused).count() == UNUSED_FIELDS_MAX
-        {
-            return;
-        }
-        let (total, first) = self.0.entry(warning).or_default();
+        let (total, first) = self.found.entry(warning).or_default();
         *total += count;
         first.extend(positions);
         first.truncate(PLACES_SHOWN);
@@ -129,9 +129,6 @@ impl Warning {
                 "every value looks like base64, in {rows}; to decode them, import again with \
                  --base64"
             ),
-            Self::DroppedLease => {
-                format!("{rows} had an etcd lease, whose TTL is not in the dump; --ttl sets one")
-            }
             Self::DecodedMarked => format!("decoded {rows} marked with \"base64\": true"),
             Self::DecodedToBinary => format!(
                 "decoded {rows} from base64 as a Consul dump, but no value became text; if the \
@@ -145,15 +142,6 @@ impl Warning {
                 "the etcd dump is incomplete: it has \"more\": true, and lacks at least {}; dump \
                  and import again without --limit",
                 counted(*keys, "key")
-            ),
-            Self::GuessedExpiry(what) => format!("{rows} had {what}"),
-            Self::MissingField(name) => format!(
-                "no row has the field {name}, so it set no expiry; if the name is wrong, delete \
-                 the imported keys and import again"
-            ),
-            Self::UnusedExpiry { name, flag } => format!(
-                "{name} was not applied as an expiry in {rows}; if the keys should expire by it, \
-                 delete them and import again with {flag} {name}"
             ),
         }
     }
@@ -198,8 +186,6 @@ impl SeenKeys {
 }
 
 const PLACES_SHOWN: usize = 10;
-/// The names of fields come from the input, so their number needs a limit.
-const UNUSED_FIELDS_MAX: usize = 10;
 /// Their hashes take 36 MiB.
 const KEYS_MAX: usize = if cfg!(test) { 100 } else { 3_000_000 };
 

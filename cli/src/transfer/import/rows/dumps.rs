@@ -54,7 +54,8 @@ pub(super) struct EtcdEntry {
     key: String,
     /// Missing if the value is empty.
     value: Option<String>,
-    lease: Option<IgnoredAny>,
+    /// A number, which the HTTP API writes as a string.
+    lease: Option<Value>,
     #[serde(rename = "mod_revision")]
     _mod_revision: IgnoredAny,
     #[serde(rename = "create_revision")]
@@ -88,6 +89,7 @@ pub(super) struct Dump {
     /// The line of a row that no Consul dump could have.
     foreign_line: Option<u64>,
     is_consul: bool,
+    pub(super) allows_leases: bool,
     /// The Consul entries so far, while no value has decoded to text.
     binary: Suspicion,
     /// The entries of this etcd page so far, while none has had a value.
@@ -124,6 +126,11 @@ impl Dump {
         self.is_consul
     }
 
+    /// Whether the first rows show that the file is no dump.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.foreign_line.is_some()
+    }
+
     /// Whether a row is an entry, in a file that can have such entries.
     pub(super) fn is_entry(&self, row: &[u8]) -> bool {
         self.foreign_line.is_none() && Entry::parse(row).is_some()
@@ -154,8 +161,12 @@ impl Dump {
                     None | Some("") => self.empty.add(Warning::KeysOnly, position),
                     Some(_) => self.empty.dismiss(),
                 }
-                if entry.lease.is_some() {
-                    warnings.add(Warning::DroppedLease, position.clone());
+                let is_lease = |lease: &Value| *lease != 0 && *lease != "0";
+                if !self.allows_leases && entry.lease.as_ref().is_some_and(is_lease) {
+                    warnings.refuse(format!(
+                        "{position}: the key has an etcd lease, whose TTL is not in the dump; give \
+                         all keys one with --ttl, or ignore the leases with --allow-no-expiry"
+                    ));
                 }
             }
         }

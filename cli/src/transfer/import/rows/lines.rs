@@ -4,6 +4,7 @@ mod values;
 
 use self::values::{Container, Values};
 use super::dumps::{self, Dump, Entry};
+use super::expiry::Field;
 use super::source::{self, LineCounter, Source, Text};
 use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Position, Row, Shape, TOO_LONG};
 use super::{find_name, list_names, prefixed};
@@ -31,8 +32,8 @@ pub(in crate::transfer::import) struct JsonRows {
     /// The rows so far, while all their values resemble base64.
     encoded: Suspicion,
     dump: Dump,
-    /// The names of the expiry flags that no row has had so far.
-    unseen: Vec<String>,
+    /// The names of the expiry flags that no row has had so far. `None` before the first row.
+    unseen: Option<Vec<String>>,
 }
 
 impl JsonRows {
@@ -42,7 +43,8 @@ impl JsonRows {
             return Err(why.to_owned());
         }
         let is_exported = matches!(shape.fields, Fields::Exported);
-        let dump = Dump::of(values::first_rows(sample));
+        let mut dump = Dump::of(values::first_rows(sample));
+        dump.allows_leases = shape.has_ttl || shape.expiry.allow_no_expiry;
         let (values, store) = if shape.json.map {
             (Some(Values::of(Container::Map)), None)
         } else if is_exported && dumps::is_etcd(sample) {
@@ -63,7 +65,7 @@ impl JsonRows {
             values,
             text: source.text,
             bytes_read: source.bytes_read,
-            unseen: shape.expiry.names().cloned().collect(),
+            unseen: None,
             shape,
             line: 0,
             note: store.map(|store| format!("reading the file as {store} dump")),
@@ -78,11 +80,20 @@ impl JsonRows {
         if next.is_none() {
             self.warnings.append(self.encoded.take());
             self.dump.finish(&mut self.warnings);
-            for name in self.unseen.drain(..) {
-                self.warnings.add_for_file(Warning::MissingField(name));
+            let unseen = self.unseen.iter().flatten().next();
+            if let Some(name) = unseen.filter(|_| !self.shape.expiry.allow_no_expiry) {
+                self.warnings.refuse(format!(
+                    "no row has the field {name}; correct the name, or pass --allow-no-expiry"
+                ));
             }
         }
         next
+    }
+
+    /// Whether the file is in the format of `export`, in which no expiry is ambiguous.
+    pub(super) fn is_export(&self) -> bool {
+        let is_exported = matches!(self.shape.fields, Fields::Exported);
+        is_exported && self.values.is_none() && self.dump.is_foreign()
     }
 
     fn next_value(&mut self) -> Option<Result<Row, Broken>> {
@@ -201,8 +212,9 @@ impl JsonRows {
         let nested: Vec<_> = nested.collect();
         let fields = || found.fields.iter().chain(&nested);
         let names = || fields().map(|(name, _)| name.as_str());
-        self.unseen
-            .retain(|name| find_name(names(), name) == Ok(None));
+        let given = || self.shape.expiry.names().cloned().collect();
+        let unseen = self.unseen.get_or_insert_with(given);
+        unseen.retain(|name| find_name(names(), name) == Ok(None));
         let selection = self.shape.expiry.select(names(), found.used);
         let selection = selection.map_err(|why| format!("two fields are {why}"))?;
         let field = |at: usize| {
@@ -211,9 +223,14 @@ impl JsonRows {
                 .get(at)
                 .unwrap_or_else(|| &nested[at - found.fields.len()]);
             let text = serde_json::from_str(json.get()).map_or(json.get().into(), Cow::Owned);
-            (name.as_str(), text)
+            Field {
+                name,
+                text,
+                is_json_number: !json.get().starts_with('"'),
+            }
         };
-        selection.lifetime(field, position, &mut self.warnings)
+        let notation = &self.shape.expiry.notation;
+        selection.lifetime(field, notation, position, &mut self.warnings)
     }
 
     /// Decodes a value if the user or the row says that it is base64, and otherwise notes a value

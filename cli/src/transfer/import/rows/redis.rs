@@ -94,6 +94,7 @@ pub(crate) struct RedisRows {
     pub(crate) value_bytes_max: usize,
     /// The number of keys to expect, if it is known.
     pub(crate) keys: Option<u64>,
+    pub(crate) has_field_ttls: bool,
     pub(super) keys_read: Arc<AtomicU64>,
     pub(super) note: Option<String>,
     /// Why the scan stopped early.
@@ -127,6 +128,7 @@ impl RedisRows {
             losses: Losses::default(),
             value_bytes_max: VALUE_BYTES_MAX,
             keys: found.keys.filter(|_| args.redis_match.is_none()),
+            has_field_ttls: found.has_field_ttls,
             keys_read: Arc::default(),
             note: found.note,
             failure: None,

@@ -7,7 +7,7 @@ mod records;
 use self::columns::{Columns, Roles};
 use self::dialect::Dialect;
 use self::records::{Padding, Record, Records};
-use super::expiry::Selection;
+use super::expiry::{Field, Notation, Selection};
 use super::source::{self, Source, Text};
 use super::{Broken, Fields, Layout, Row, Shape, prefixed};
 use crate::output;
@@ -22,6 +22,7 @@ pub(in crate::transfer::import) struct CsvRows {
     records: Records<Text>,
     columns: Columns,
     expiry: Selection,
+    notation: Notation,
     layout: Layout,
     delimiter: u8,
     pub(super) warnings: Warnings,
@@ -86,6 +87,7 @@ impl CsvRows {
         Ok(Self {
             records,
             expiry: columns.expiry(&shape.expiry)?,
+            notation: shape.expiry.notation,
             columns,
             delimiter: dialect.delimiter,
             warnings,
@@ -137,6 +139,11 @@ impl CsvRows {
         Ok(())
     }
 
+    /// `export` writes all columns, and quotes them correctly.
+    pub(super) fn is_export(&self) -> bool {
+        matches!(self.columns.roles, Roles::Exported(indexes) if !indexes.contains(&None))
+    }
+
     fn read(&mut self) -> Result<bool, Broken> {
         Ok(std::mem::take(&mut self.is_pending) || self.records.read(&mut self.record)?)
     }
@@ -160,6 +167,13 @@ impl CsvRows {
         } else {
             Warning::ResemblesNames
         };
+        if self.may_be_merged() && self.has_row_on_each_line() {
+            self.warnings.refuse(format!(
+                "{}: quotes join lines that each look like a row; pass --no-quoting if they are \
+                 rows, or --quoted-newlines if they are one value",
+                self.record.position()
+            ));
+        }
         for (warning, applies) in [
             (Warning::MergedRows, self.may_be_merged()),
             (resembles, self.resembles_header()),
@@ -213,13 +227,21 @@ impl CsvRows {
     /// Two stray quotes can merge rows into one valid record. Its quotes then enclose both a line
     /// break and a delimiter.
     fn may_be_merged(&self) -> bool {
-        // `export` writes all columns, and quotes them correctly.
-        if matches!(self.columns.roles, Roles::Exported(indexes) if !indexes.contains(&None)) {
+        if self.is_export() || self.layout.quoted_newlines {
             return false;
         }
         let has_delimiter = |field: &[u8]| field.contains(&self.delimiter);
         self.record.has_line_break()
             && (self.columns.required == 1 || self.record.fields().any(has_delimiter))
+    }
+
+    fn has_row_on_each_line(&self) -> bool {
+        let text = Vec::from_iter(self.record.fields()).join(&self.delimiter);
+        let lines = text.split(|byte| b"\r\n".contains(byte));
+        let mut lines = lines.filter(|line| !line.trim_ascii().is_empty());
+        let width = self.columns.required..=self.columns.names.len();
+        lines.clone().nth(1).is_some()
+            && lines.all(|line| width.contains(&line.split(|byte| *byte == self.delimiter).count()))
     }
 
     fn is_blank(&self) -> bool {
@@ -263,11 +285,16 @@ impl CsvRows {
             None => self.whole_row()?,
         };
         let names = &self.columns.names;
-        let cell = |at: usize| (names[at].as_str(), String::from_utf8_lossy(field(at)));
+        let cell = |at: usize| Field {
+            name: &names[at],
+            text: String::from_utf8_lossy(field(at)),
+            is_json_number: false,
+        };
+        let lifetime = (self.expiry).lifetime(cell, &self.notation, &position, &mut self.warnings);
         Ok(Row {
             key: prefixed(&self.prefix, field(key)),
             value,
-            lifetime: self.expiry.lifetime(cell, &position, &mut self.warnings)?,
+            lifetime: lifetime?,
             position,
         })
     }

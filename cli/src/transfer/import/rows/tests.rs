@@ -27,7 +27,7 @@ pub(super) fn read(rows: Rows) -> Vec<String> {
     read_with_warnings(rows).0
 }
 
-/// Like [`read`], with the warnings as lines of one string.
+/// Like [`read`], with the warnings and any refusal as lines of one string.
 pub(super) fn read_with_warnings(mut rows: Rows) -> (Vec<String>, String) {
     let mut read = Vec::new();
     while let Some(item) = rows.next() {
@@ -51,7 +51,10 @@ pub(super) fn read_with_warnings(mut rows: Rows) -> (Vec<String>, String) {
             }
         });
     }
-    (read, rows.take_warnings().messages().join("\n"))
+    let warnings = rows.take_warnings();
+    let mut lines = warnings.messages();
+    lines.extend(warnings.refusal.map(|why| format!("refused: {why}")));
+    (read, lines.join("\n"))
 }
 
 fn csv(text: &str, key: &str, value: Option<&str>) -> Result<Vec<String>, String> {
@@ -278,6 +281,7 @@ pub(super) fn exported(prefix: &str) -> Shape {
         fields: Fields::Exported,
         map_value: None,
         expiry: ExpiryFields::default(),
+        has_ttl: false,
         is_tsv: false,
         prefix: prefix.to_owned(),
         layout: Layout::default(),

@@ -30,7 +30,8 @@ fn consul_and_etcd_dumps_are_decoded() {
     assert_eq!(warnings, "");
     let (rows, warnings) = import(ETCD, exported("p:"));
     assert_eq!(rows, ["2 p:a=db-1", "3 p:b="]);
-    assert!(warnings.starts_with("1 row (line 2) had an etcd lease"));
+    assert!(warnings.starts_with("refused: line 2: the key has an etcd lease"));
+    assert_eq!(import(&ETCD.replace('7', "0"), exported("p:")).1, "");
     let (rows, _) = import(&ETCD.replace('\n', ""), exported("p:"));
     assert_eq!(rows, ["1 p:a=db-1", "1 p:b="]);
     let (rows, _) = import(&ETCD[..ETCD.len() - 20], exported("p:"));

@@ -1,17 +1,22 @@
 use super::ExpiryFields;
 use crate::transfer::import::rows::tests::{exported, read_with_warnings, shape};
 use crate::transfer::import::rows::{JsonLayout, Rows, Shape};
+use clap::{Args, Command, FromArgMatches};
 use std::io::Cursor;
 
-fn flags(expires_at: Option<&str>, ttl_field: Option<&str>) -> Shape {
-    let expiry = ExpiryFields {
-        expires_at: expires_at.map(str::to_owned),
-        ttl_field: ttl_field.map(str::to_owned),
-    };
+fn flags(line: &str) -> Shape {
+    let command = ExpiryFields::augment_args(Command::new("import").no_binary_name(true));
+    let matches = command.try_get_matches_from(line.split_whitespace());
     Shape {
-        expiry,
+        expiry: ExpiryFields::from_arg_matches(&matches.unwrap()).unwrap(),
         ..shape("id", Some("v"))
     }
+}
+
+fn ttl_field(name: &str) -> Shape {
+    let mut shape = flags("");
+    shape.expiry.ttl_field = Some(name.into());
+    shape
 }
 
 fn json(file: &str, shape: Shape) -> (Vec<String>, String) {
@@ -61,7 +66,7 @@ fn check(name: &str, value: &str, shape: &Shape, expected: &str, warning: &str) 
 
 #[test]
 fn an_expiry_time_is_the_same_however_it_is_written() {
-    let shape = flags(Some("END"), None);
+    let shape = flags("--expires-at END");
     for time in [
         "1896091200",
         "1896091200.0",
@@ -87,13 +92,6 @@ fn an_expiry_time_is_the_same_however_it_is_written() {
     check("end", "1896091200.123", &shape, "until 1896091200123", "");
     check("end", "253402300799", &shape, "until 253402300799000", "");
     check("end", r#"{"$date":0}"#, &shape, "until 0", "");
-    for (time, at_ms) in [
-        (r#""2030-01-31 12:00:00.5""#, "until 1896091200500"),
-        (r#""2030-01-31T12:00""#, "until 1896091200000"),
-        (r#""2030-01-31""#, "until 1896048000000"),
-    ] {
-        check("end", time, &shape, at_ms, "read as UTC");
-    }
 }
 
 #[test]
@@ -110,27 +108,79 @@ fn a_ttl_is_in_seconds_unless_it_or_its_name_has_a_unit() {
         ("TTL (hours)", "2", "for 7200s"),
         ("min_ttl_seconds", "90", "for 90s"),
     ] {
-        check(name, ttl, &flags(None, Some(name)), expected, "");
+        check(name, ttl, &ttl_field(name), expected, "");
     }
 }
 
 #[test]
-fn every_guess_gets_a_warning() {
-    for (name, ttl, expected, warning) in [
-        ("ttl", "-3600", "never", "negative expiry"),
-        ("ttl", "86.400", "for 86.4s", "thousands separator"),
-        ("ttl_min", "30", "for 30s", "read as seconds"),
+fn an_ambiguous_expiry_is_refused_until_the_flag_that_is_named_settles_it() {
+    let ttl = "--ttl-field";
+    let time = "--expires-at";
+    let noon = r#""2030-01-31 12:00:00.5""#;
+    let grouped = r#""86.400""#;
+    for (flag, name, value, settling, expected) in [
+        (ttl, "ttl", "0", "--zero-expiry never", "never"),
+        (time, "end", "0", "--zero-expiry expired", "until 0"),
+        (ttl, "ttl", "-3600", "--negative-expiry expired", "until 0"),
+        (time, "end", "-2", "--negative-expiry never", "never"),
+        (ttl, "ttl_min", "30", "--ttl-unit min", "for 1800s"),
+        (ttl, "ttl_us", "5000", "--ttl-unit us", "for 5ms"),
+        (ttl, "second_ttl_days", "1", "--ttl-unit d", "for 86400s"),
+        (ttl, "ttl", r#""1h 30M""#, "--ttl-unit min", "for 5400s"),
+        (ttl, "ttl", r#""1M""#, "--ttl-unit months", "for 2630016s"),
+        (
+            ttl,
+            "ttl",
+            grouped,
+            "--expiry-numbers grouped",
+            "for 86400s",
+        ),
+        (ttl, "ttl", grouped, "--expiry-numbers decimal", "for 86.4s"),
+        (
+            time,
+            "end",
+            r#""1.89609E+12""#,
+            "--expiry-numbers decimal",
+            "until 1896090000000",
+        ),
+        (time, "end", noon, "--time-zone UTC", "until 1896091200500"),
+        (
+            time,
+            "end",
+            noon,
+            "--time-zone -05:00",
+            "until 1896109200500",
+        ),
+        (
+            time,
+            "end",
+            r#""2030-01-31T12:00""#,
+            "--time-zone +01:00",
+            "until 1896087600000",
+        ),
+        (
+            time,
+            "end",
+            r#""2030-01-31""#,
+            "--time-zone UTC",
+            "until 1896048000000",
+        ),
     ] {
-        check(name, ttl, &flags(None, Some(name)), expected, warning);
+        let (_, refusal) = read_field(name, value, &flags(&format!("{flag} {name}")));
+        assert!(refusal.starts_with("refused: line 2: "), "{value}");
+        assert!(refusal.contains(settling.split(' ').next().unwrap()));
+        let settled = flags(&format!("{flag} {name} {settling}"));
+        check(name, value, &settled, expected, "");
     }
-    let time = flags(Some("end"), None);
-    check(
-        "end",
-        "1.89609E+12",
-        &time,
-        "until 1896090000000",
-        "rounded",
-    );
+}
+
+#[test]
+fn a_json_number_is_never_ambiguous_in_its_notation() {
+    let file = r#"{"id":1,"v":"","ttl":86.400}
+        {"id":2,"v":"","end":1.9e9}"#;
+    let (rows, warnings) = json(file, flags("--expires-at end --ttl-field ttl"));
+    assert_eq!(rows, ["1 p:1= for 86.4s", "2 p:2= until 1900000000000"]);
+    assert_eq!(warnings, "");
 }
 
 #[test]
@@ -138,7 +188,7 @@ fn a_name_with_dots_reaches_a_nested_field() {
     let file = r#"{"id":1,"v":"","cookie":{"expires":1896091200}}
         {"id":2,"v":"","cookie":{"expires":1},"cookie.expires":1896091201}
         {"id":3,"v":"","cookie":5}"#;
-    let (rows, warnings) = json(file, flags(Some("cookie.expires"), None));
+    let (rows, warnings) = json(file, flags("--expires-at cookie.expires"));
     let expected = [
         "1 p:1= until 1896091200000",
         "2 p:2= until 1896091201000",
@@ -152,21 +202,20 @@ fn a_name_with_dots_reaches_a_nested_field() {
 
 #[test]
 fn a_row_can_have_no_expiry() {
-    for shape in [flags(Some("end"), None), flags(None, Some("end"))] {
+    for shape in [flags("--expires-at end"), flags("--ttl-field end")] {
         for empty in ["null", r#""""#, r#""NULL""#, r#""\\N""#] {
             check("end", empty, &shape, "", "");
         }
         for never in ["-1", r#""never""#, r#""infinity""#] {
             check("end", never, &shape, "never", "");
         }
-        check("end", "0", &shape, "never", "expiry of 0");
     }
 }
 
 #[test]
 fn a_row_with_an_unreadable_expiry_is_invalid() {
-    let time = flags(Some("end"), None);
-    let ttl = flags(None, Some("end"));
+    let time = flags("--expires-at end");
+    let ttl = flags("--ttl-field end");
     for (value, shape, cause) in [
         (
             r#""01/02/2030""#,
@@ -192,16 +241,20 @@ fn a_row_with_an_unreadable_expiry_is_invalid() {
 }
 
 #[test]
-fn a_field_that_no_flag_names_gets_a_warning_and_has_no_effect() {
-    let shape = flags(None, None);
+fn a_field_that_no_flag_names_is_refused_unless_that_is_allowed() {
+    let shape = flags("");
     for (name, value, advice) in [
-        ("expires", r#""12/29""#, "--expires-at expires"),
-        ("expireAt", "1500000000", "--expires-at expireAt"),
-        ("Valid_Until", r#""2019-05-01""#, "--expires-at Valid_Until"),
-        ("exp", "1500000000", "--expires-at exp"),
-        ("ttl", "1500000000", "--expires-at ttl"),
-        ("cacheTTL", "60", "--ttl-field cacheTTL"),
-        ("expires_in", "60", "--ttl-field expires_in"),
+        ("expires", r#""12/29""#, "--expires-at 'expires'"),
+        ("expireAt", "1500000000", "--expires-at 'expireAt'"),
+        (
+            "Valid_Until",
+            r#""2019-05-01""#,
+            "--expires-at 'Valid_Until'",
+        ),
+        ("exp", "1500000000", "--expires-at 'exp'"),
+        ("ttl", "1500000000", "--expires-at 'ttl'"),
+        ("cacheTTL", "60", "--ttl-field 'cacheTTL'"),
+        ("expires_in", "60", "--ttl-field 'expires_in'"),
         ("expires", "null", ""),
         ("expired", "false", ""),
         ("ttl", "-1", ""),
@@ -209,6 +262,7 @@ fn a_field_that_no_flag_names_gets_a_warning_and_has_no_effect() {
         ("experience", "60", ""),
     ] {
         check(name, value, &shape, "", advice);
+        check(name, value, &flags("--allow-no-expiry"), "", "");
     }
 }
 
@@ -219,7 +273,7 @@ fn the_key_and_the_value_are_not_unused_fields() {
     let export = Cursor::new("key,value,expires_at_ms\nk,v,1896091200000\n");
     let warnings = |shape| read_with_warnings(Rows::csv(export.clone(), shape).unwrap()).1;
     assert_eq!(warnings(exported("")), "");
-    assert!(warnings(shape("key", None)).contains("--expires-at expires_at_ms"));
+    assert!(warnings(shape("key", None)).contains("--expires-at 'expires_at_ms'"));
 }
 
 #[test]
@@ -227,28 +281,22 @@ fn an_expiry_time_takes_precedence_over_a_ttl() {
     let file = r#"{"id":1,"v":"","end":1896091200,"ttl":5}
         {"id":2,"v":"","ttl":5}
         {"id":3,"v":""}"#;
-    let (rows, warnings) = json(file, flags(Some("end"), Some("ttl")));
+    let (rows, warnings) = json(file, flags("--expires-at end --ttl-field ttl"));
     assert_eq!(
         rows,
         ["1 p:1= until 1896091200000", "2 p:2= for 5s", "3 p:3="]
     );
     assert_eq!(warnings, "");
-    let (_, warnings) = json(file, flags(Some("end"), None));
-    assert!(warnings.starts_with("ttl was not applied as an expiry in 1 row (line 2)"));
+    let (_, warnings) = json(file, flags("--expires-at end"));
+    assert!(warnings.starts_with("refused: line 2: ttl is 5, which looks like"));
 }
 
 #[test]
-fn a_misspelt_name_is_reported() {
-    let shape = flags(Some("edn"), None);
+fn a_misspelt_name_is_refused() {
+    let shape = flags("--expires-at edn");
     let (_, warnings) = json(r#"{"id":1,"v":"","end":1}"#, shape.clone());
-    assert!(warnings.contains("no row has the field edn"), "{warnings}");
+    assert!(warnings.starts_with("refused: no row has the field edn"));
+    assert_eq!(json("[]", shape.clone()).1, "");
     let why = Rows::csv(Cursor::new("id,v,end\n"), shape).err().unwrap();
     assert_eq!(why, "no column is named edn; the columns are: id, v, end");
-}
-
-#[test]
-fn warnings_about_unused_fields_are_limited() {
-    let rows = (0..50).map(|n| format!("{{\"id\":1,\"v\":\"\",\"ttl_{n}\":5}}\n"));
-    let (_, warnings) = json(&String::from_iter(rows), flags(None, None));
-    assert_eq!(warnings.lines().count(), 10);
 }

@@ -14,6 +14,7 @@ pub(super) struct Found {
     pub(super) run_id: Option<String>,
     pub(super) keys: Option<u64>,
     pub(super) evicted: Option<u64>,
+    pub(super) has_field_ttls: bool,
     /// About data that is not copied, and commands that the gateway lacks.
     pub(super) note: Option<String>,
 }
@@ -66,17 +67,18 @@ pub(super) fn prepare(
             run_id: None,
             keys: None,
             evicted: None,
+            has_field_ttls: false,
             note: Some(NO_INFO.to_owned()),
         });
     };
     let commands = Info::ask(connection, "commandstats")?;
     let mut notes = Vec::from_iter(commands.as_ref().and_then(commands_note));
-    notes.extend(keyspace_notes(&info, database));
+    notes.extend(databases_note(&info, database));
+    let own = |name| count(info.get(&format!("db{database}"))?, name);
     Ok(Found {
         run_id: info.get("run_id").map(str::to_owned),
-        keys: info
-            .get(&format!("db{database}"))
-            .and_then(|counts| count(counts, "keys")),
+        keys: own("keys"),
+        has_field_ttls: FIELD_TTL_COUNTS.into_iter().any(|name| own(name) > Some(0)),
         evicted: info.number("evicted_keys"),
         note: (!notes.is_empty()).then(|| notes.join("; ")),
     })
@@ -146,30 +148,14 @@ fn commands_note(info: &Info) -> Option<String> {
     })
 }
 
-fn keyspace_notes(info: &Info, database: u32) -> Vec<String> {
-    let mut notes = Vec::new();
-    let mut others = Vec::new();
-    let databases = info
+fn databases_note(info: &Info, database: u32) -> Option<String> {
+    let numbers = info
         .fields()
-        .filter_map(|(name, counts)| Some((name.strip_prefix("db")?.parse::<u32>().ok()?, counts)));
-    for (number, counts) in databases {
-        if number != database {
-            others.push(number.to_string());
-        } else if FIELD_TTL_COUNTS
-            .iter()
-            .any(|name| count(counts, name) > Some(0))
-        {
-            notes
-                .push("TTLs of hash fields are not copied, so fields expire with their key".into());
-        }
-    }
-    if !others.is_empty() {
-        let others = list_names(others.iter().map(String::as_str));
-        notes.push(format!(
-            "only database {database} is imported, but these have keys: {others}"
-        ));
-    }
-    notes
+        .filter_map(|(name, _)| name.strip_prefix("db"));
+    let is_other = |number: &&str| number.parse::<u32>().is_ok_and(|number| number != database);
+    let others = list_names(numbers.filter(is_other));
+    (!others.is_empty())
+        .then(|| format!("only database {database} is imported, but these have keys: {others}"))
 }
 
 const NO_INFO: &str = "the server refused INFO, so the import reads slowly, and cannot check its \
