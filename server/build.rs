@@ -1,8 +1,19 @@
-//! Keeps the slow RocksDB library of `scripts/rocksdb.sh --quick` out of packages and benchmarks.
+//! Refuses a RocksDB library that would lose writes on macOS, and keeps the slow one of
+//! `scripts/rocksdb.sh --quick` out of packages and benchmarks.
+
+#[path = "src/storage/full_sync.rs"]
+mod full_sync;
 
 use std::path::PathBuf;
 
 fn main() {
+    let variable = |name: &str| {
+        println!("cargo::rerun-if-env-changed={name}");
+        std::env::var(name).unwrap_or_default()
+    };
+    if let Err(why) = full_sync::check(variable) {
+        println!("cargo::error={why}");
+    }
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     let directory = PathBuf::from(std::env::var_os("ROCKSDB_LIB_DIR").unwrap_or_default());
     let name = directory.file_name().unwrap_or_default().to_string_lossy();

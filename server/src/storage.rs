@@ -1,6 +1,9 @@
 //! The server's storage, and the operations that the pipeline needs beyond the replica's [`Store`].
 
 mod cache;
+// The build script uses it, and cannot have tests.
+#[cfg(test)]
+mod full_sync;
 pub mod identity;
 pub(crate) mod open;
 pub(crate) mod read_ahead;
