@@ -182,6 +182,8 @@ fn log_if_asked() {
             .with_env_filter(filter)
             .with_ansi(std::io::stderr().is_terminal())
             .with_writer(std::io::stderr)
+            // Reporting a failed write would panic, as in a gateway whose terminal has closed.
+            .log_internal_errors(false)
             .init();
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 pub(crate) struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
-    /// `None` if the process was started with SIGHUP ignored.
+    /// `None` in a service, and if the process was started with SIGHUP ignored.
     hangup: Option<Signal>,
     /// Receives one message when standard input ends.
     input_ended: Option<mpsc::Receiver<()>>,
@@ -18,9 +18,6 @@ pub(crate) struct StopSignals {
 
 impl StopSignals {
     pub(crate) fn catch() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::failed(format!("cannot catch signals: {error}")))
-        };
         // Only Linux has this file, and only `unsafe` code could ask elsewhere.
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         Ok(Self {
@@ -33,6 +30,12 @@ impl StopSignals {
             },
             input_ended: None,
         })
+    }
+
+    /// For a service, which is sent SIGHUP to reload its files. The signal stays caught.
+    pub(crate) fn without_hangup(mut self) -> Self {
+        self.hangup = None;
+        self
     }
 
     /// Makes the end of standard input a request to stop. The system closes a pipe however its
@@ -67,6 +70,11 @@ impl StopSignals {
     }
 }
 
+/// Keeps SIGHUP from stopping a service that has not caught the other signals yet.
+pub(crate) fn ignore_hangup() -> Result<(), Failure> {
+    listen(SignalKind::hangup()).map(drop)
+}
+
 /// Receives one message when standard input ends. Reading blocks, so it has a thread, which the
 /// process does not wait for.
 pub(crate) fn end_of_input() -> Result<mpsc::Receiver<()>, Failure> {
@@ -82,6 +90,11 @@ pub(crate) fn end_of_input() -> Result<mpsc::Receiver<()>, Failure> {
     let started = thread.spawn(watch);
     started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
     Ok(receiver)
+}
+
+/// Tokio never removes a handler, even after the result is dropped.
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::failed(format!("cannot catch signals: {error}")))
 }
 
 /// Whether `/proc/self/status` shows that SIGHUP is ignored, as it is under `nohup`.

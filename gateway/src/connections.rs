@@ -7,6 +7,7 @@
 use crate::StartError;
 use crate::reply::Response;
 use http::Request;
+use http::header::{CONNECTION, HeaderValue};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -16,11 +17,11 @@ use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -111,6 +112,8 @@ impl Listener {
         let mut open = JoinSet::new();
         let mut stop = pin!(stop);
         let open_max = limits.connections + S::REFUSALS_MAX;
+        let reserved = limits.connections.div_ceil(RESERVED_DIVISOR);
+        let keep_alive = Arc::new(Semaphore::new(limits.connections - reserved));
         let result = loop {
             tokio::select! {
                 result = &mut stop => break result,
@@ -118,9 +121,13 @@ impl Listener {
                 accepted = self.socket.accept(), if open.len() < open_max => {
                     match accepted {
                         Ok((stream, peer)) => {
-                            let service = Arc::clone(&service);
-                            let stopping = stopping.clone();
-                            open.spawn(Connection { limits, peer, stopping }.run(stream, service));
+                            let connection = Connection {
+                                limits,
+                                peer,
+                                stopping: stopping.clone(),
+                                keep_alive: Arc::clone(&keep_alive),
+                            };
+                            open.spawn(connection.run(stream, Arc::clone(&service)));
                         }
                         Err(error) => {
                             tracing::warn!(%error, "failed to accept a connection");
@@ -161,6 +168,8 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// Its sender is dropped at shutdown.
     pub stopping: watch::Receiver<()>,
+    /// An HTTP connection stays open after a response only if it holds one of these permits.
+    keep_alive: Arc<Semaphore>,
 }
 
 impl Connection {
@@ -196,10 +205,21 @@ impl Connection {
         let limits = self.limits;
         let peer = self.peer;
         let allowed = &allowed;
+        let keep_alive = &*self.keep_alive;
+        let permit = &OnceLock::new();
         let service = service_fn(|request: Request<_>| async move {
             allowed.send_replace(None);
             let method = request.method().clone();
-            let response = handler.handle(request).await;
+            let mut response = handler.handle(request).await;
+            if permit.get().is_none() {
+                // Closing an idle connection instead would race with its next request.
+                if let Ok(acquired) = keep_alive.try_acquire() {
+                    permit.get_or_init(|| acquired);
+                } else {
+                    let close = HeaderValue::from_static("close");
+                    response.headers_mut().insert(CONNECTION, close);
+                }
+            }
             // Not the path, because keys such as session ids are secrets.
             tracing::info!(%peer, %method, status = response.status().as_u16(), "request");
             allowed.send_replace(Some(limits.request_timeout));
@@ -251,6 +271,8 @@ pub(crate) async fn linger(mut stream: impl Stream) {
     timeout(LINGER_MAX, discard).await.ok();
 }
 
+/// One in this many HTTP connections is never kept alive, so that probes and new callers get one.
+const RESERVED_DIVISOR: usize = 16;
 /// The request line and headers together.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// For the TLS handshake, and again for the first request's headers or for Redis's `AUTH`.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(crate) struct Credentials {
     pub(crate) tls: Option<Arc<ServerConfig>>,
-    /// Empty only if the gateway was started without authentication.
+    /// Empty only if the gateway was started with `--no-auth`, or by `annulet dev`.
     pub(crate) tokens: Tokens,
 }
 

@@ -37,6 +37,8 @@ pub struct RedisOptions {
     pub read_only: bool,
     /// Run one command of a connection at a time.
     pub serial: bool,
+    /// Write different keys concurrently in strong buckets too.
+    pub unordered: bool,
     pub allows_scripts: bool,
 }
 
@@ -103,6 +105,7 @@ impl Redis {
             databases,
             budget.clone(),
             wait,
+            options.unordered,
             metrics.clone(),
         );
         Ok(Self {
@@ -161,6 +164,10 @@ impl Host for Redis {
 
     fn accepts(&self, password: &[u8]) -> bool {
         self.credentials.borrow().tokens.contains(password)
+    }
+
+    fn orders_writes(&self, database: u32) -> bool {
+        self.store.orders_writes(database)
     }
 
     fn status(&self) -> Status {

@@ -22,6 +22,8 @@ pub struct Options {
     pub redis_address: Option<String>,
     pub redis: RedisOptions,
     pub rights: Rights,
+    /// Serve on loopback without a token.
+    pub no_auth: bool,
     pub limits: Limits,
     pub body_memory_bytes: usize,
     /// The timeout of a cluster operation; `None`: the profile's.
@@ -41,9 +43,20 @@ impl Bound {
     pub async fn new(options: Options, sources: Sources) -> Result<Self, StartError> {
         let credentials = sources.watch()?;
         options.redis.check(&options.rights)?;
+        let bind = async |address: Option<&str>, flag| -> Result<_, StartError> {
+            let Some(address) = address else {
+                return Ok(None);
+            };
+            let address = connections::resolve(address, flag).await?;
+            let has_tls = credentials.borrow().tls.is_some();
+            let has_tokens = !credentials.borrow().tokens.is_empty();
+            check_exposure(address, has_tls, has_tokens)?;
+            check_authentication(has_tokens, options.no_auth)?;
+            Listener::bind(address, flag).await.map(Some)
+        };
         Ok(Self {
-            http: bind(options.http_address.as_deref(), "--listen", &credentials).await?,
-            redis: bind(options.redis_address.as_deref(), "--redis", &credentials).await?,
+            http: bind(options.http_address.as_deref(), "--listen").await?,
+            redis: bind(options.redis_address.as_deref(), "--redis").await?,
             options,
             credentials,
         })
@@ -125,20 +138,6 @@ impl Gateway {
     }
 }
 
-async fn bind(
-    address: Option<&str>,
-    flag: &str,
-    credentials: &watch::Receiver<Credentials>,
-) -> Result<Option<Listener>, StartError> {
-    let Some(address) = address else {
-        return Ok(None);
-    };
-    let address = connections::resolve(address, flag).await?;
-    let has_tls = credentials.borrow().tls.is_some();
-    check_exposure(address, has_tls, !credentials.borrow().tokens.is_empty())?;
-    Listener::bind(address, flag).await.map(Some)
-}
-
 async fn serve(
     served: Option<(Listener, impl Service)>,
     limits: Limits,
@@ -161,6 +160,19 @@ fn check_exposure(address: SocketAddr, has_tls: bool, has_tokens: bool) -> Resul
     };
     let why = format!("{address} is not a loopback address, so it requires TLS and a token");
     Err(StartError::usage(why).advise(format!("add {missing}, or listen on 127.0.0.1")))
+}
+
+/// Loopback does not tell the users of a machine apart, so serving all of them takes a flag.
+fn check_authentication(has_tokens: bool, no_auth: bool) -> Result<(), StartError> {
+    match (has_tokens, no_auth) {
+        (true, false) | (false, true) => Ok(()),
+        (true, true) => Err(StartError::usage("--no-auth would ignore the token")
+            .advise("omit --no-auth, or omit --token-file and unset ANNULET_GATEWAY_TOKEN")),
+        (false, false) => Err(StartError::usage("the gateway requires a token").advise(
+            "put one from `openssl rand -hex 32` in --token-file or ANNULET_GATEWAY_TOKEN, or pass \
+             --no-auth to serve every user of this machine",
+        )),
+    }
 }
 
 #[cfg(test)]

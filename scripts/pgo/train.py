@@ -117,7 +117,8 @@ def send_requests(port: int, caller: int) -> None:
 def train_gateway(cluster: Cluster) -> None:
     with ExitStack() as stack:
         web, redis = reserve_port(stack), reserve_port(stack)
-        options = f"--listen 127.0.0.1:{web} --redis 127.0.0.1:{redis} --db 0=default --db 1=strong"
+        options = f"--no-auth --listen 127.0.0.1:{web} --redis 127.0.0.1:{redis}"
+        options += " --db 0=default --db 1=strong"
         command = cluster.build.command("--json", "gateway", "--timeout", "60s", *options.split())
         log = cluster.root / "gateway"
         gateway = stack.enter_context(running(command, log, cluster.build.env(cluster.profile)))

@@ -16,9 +16,11 @@ from annulet import sync
 
 from harness import (
     COMPAT,
+    GATEWAY_ENV,
     PATIENCE,
     RELEASES,
     ROOT,
+    TOKEN,
     Build,
     Cluster,
     await_output,
@@ -161,7 +163,7 @@ def redis(cluster: Cluster, bucket: str) -> Iterator[Callable[[str], int | str]]
     """Yields a function that sends a command to a gateway, and returns its integer or text."""
     flags = ["--redis", "127.0.0.1:0", "--db", f"0={bucket}", "--timeout", f"{PATIENCE}s"]
     command, log = cluster.build.command("--json", "gateway", *flags), cluster.root / "gateway"
-    with running(command, log, cluster.build.env(cluster.profile)) as process:
+    with running(command, log, cluster.build.env(cluster.profile) | GATEWAY_ENV) as process:
         port = await_output(process, log, "redis_url")[0]["redis_url"].rpartition(":")[2]
         connection = socket.create_connection(("127.0.0.1", int(port)), PATIENCE)
         with connection, connection.makefile() as replies:
@@ -173,4 +175,5 @@ def redis(cluster: Cluster, bucket: str) -> Iterator[Callable[[str], int | str]]
                     return replies.readline().strip()
                 return int(reply[1:]) if reply.startswith(":") else reply
 
+            assert call(f"AUTH {TOKEN}") == "+OK"
             yield call

@@ -18,9 +18,11 @@ from annulet import sync
 from clock_workload import TTL_S, expires_on_time
 from clocks import Clock, ClockCluster, compile_shim
 from harness import (
+    GATEWAY_ENV,
     NODES,
     PATIENCE,
     PURGED,
+    TOKEN,
     Build,
     await_output,
     lay_out,
@@ -188,7 +190,7 @@ def redis_gateway(cluster, build, offset_s):
     build = clock.attach(build, cluster.shim)
     flags = ["--redis", "127.0.0.1:0", "--db", "0=lww", "--timeout", "30s"]
     command = build.command("--json", "gateway", *flags)
-    with running(command, log, build.env(cluster.profile)) as process:
+    with running(command, log, build.env(cluster.profile) | GATEWAY_ENV) as process:
         port = await_output(process, log, "redis_url")[0]["redis_url"].rpartition(":")[2]
         connection = socket.create_connection(("127.0.0.1", int(port)), PATIENCE)
         with connection, connection.makefile() as replies:
@@ -197,6 +199,7 @@ def redis_gateway(cluster, build, offset_s):
                 connection.sendall(f"{line}\r\n".encode())
                 return replies.readline().strip()
 
+            assert call(f"AUTH {TOKEN}") == "+OK"
             yield call
 
 

@@ -16,8 +16,10 @@ from typing import Any
 
 import stored
 from harness import (
+    GATEWAY_ENV,
     NODES,
     PATIENCE,
+    TOKEN,
     Build,
     Cluster,
     await_output,
@@ -166,14 +168,15 @@ class Tour:
         command = self.client.command("--json", "gateway", "--listen", "127.0.0.1:0")
         command += ["--redis", "127.0.0.1:0", "--db", "0=strong"]
         log = self.work / "gateway"
-        with running(command, log, self.client.env(self.profile)) as process:
+        with running(command, log, self.client.env(self.profile) | GATEWAY_ENV) as process:
+            headers = {"Authorization": f"Bearer {TOKEN}"}
             printed = await_output(process, log, '"url"')
             with closing(HTTPConnection(printed[0]["url"].removeprefix("http://"))) as caller:
                 for path in ["/healthz", "/v1/kv/default", "/v1/kv/default/missing"]:
-                    caller.request("GET", path)
+                    caller.request("GET", path, headers=headers)
                     printed.append({"(response)": json.load(caller.getresponse())})
                 send_refused_command(printed[0]["redis_url"])
-                caller.request("GET", "/metrics")
+                caller.request("GET", "/metrics", headers=headers)
                 self.record_metrics(caller.getresponse().read().decode())
             self.record("gateway", printed)
 
@@ -348,6 +351,8 @@ def send_refused_command(redis_url: str) -> None:
     """The metric of refusals has labels, so it appears only after the first one."""
     address = ("127.0.0.1", int(redis_url.rpartition(":")[2]))
     with socket.create_connection(address, PATIENCE) as connection, connection.makefile() as lines:
+        connection.sendall(f"AUTH {TOKEN}\r\n".encode())
+        assert lines.readline().startswith("+OK")
         # The second reply shows that the first one has been counted.
         for _ in range(2):
             connection.sendall(b"XADD stream * field value\r\n")

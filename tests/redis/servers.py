@@ -102,6 +102,7 @@ def run_gateway(cluster: Cluster, *flags: object, timeout: str | None = "30s") -
         log = cluster.root / f"gateway-{port}"
         addresses = ("--listen", f"{HOST}:0", "--redis", f"{HOST}:{port}")
         flags += ("--timeout", timeout) if timeout else ()
+        flags += () if "--token-file" in flags else ("--no-auth",)
         command = cluster.build.command("--json", "gateway", *addresses, *flags)
         process = stack.enter_context(running(command, log, cluster.build.env(cluster.profile)))
         await_output(process, log, f"{HOST}:{port}")

@@ -25,6 +25,8 @@ COMPAT = ROOT / "tests/compat"
 PATIENCE = 60
 NODES = (1, 2, 3)
 PURGED = "annulet_purged_records_total"
+TOKEN = "the-token-of-the-tests"
+GATEWAY_ENV = {"ANNULET_GATEWAY_TOKEN": TOKEN}
 # Small disk requirements and quick hint delivery.
 LIMITS = """\
 disk_ballast_bytes = 0

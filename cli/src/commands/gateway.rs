@@ -2,7 +2,7 @@
 
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
-use crate::signals::StopSignals;
+use crate::signals::{self, StopSignals};
 use crate::{connect, output, units};
 use annulet_gateway::connections::Limits;
 use annulet_gateway::{Bound, Database, Gateway, Options, RedisOptions, Rights, Sources};
@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct GatewayArgs {
-    /// Host and port for HTTP. Any address other than loopback requires TLS and a token
+    /// Host and port for HTTP. Any address other than loopback requires TLS
     /// [default: 127.0.0.1:7480, or no HTTP with --redis]
     #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
@@ -30,6 +30,9 @@ pub(crate) struct GatewayArgs {
     /// $ANNULET_GATEWAY_TOKEN
     #[arg(long, value_name = "F")]
     token_file: Option<PathBuf>,
+    /// Require no token, so that every user of this machine can use the gateway. Only on loopback
+    #[arg(long)]
+    no_auth: bool,
     /// Serve only this bucket; can be repeated. By default, all buckets are served
     #[arg(long = "bucket", value_name = "NAME")]
     buckets: Vec<String>,
@@ -67,28 +70,34 @@ pub(crate) struct GatewayArgs {
 #[derive(Args, Debug)]
 struct RedisArgs {
     /// Serve the Redis protocol on this host and port, with a token as the password. Any address
-    /// other than loopback requires TLS and a token
+    /// other than loopback requires TLS
     #[arg(long, value_name = "ADDR", requires = "databases")]
     redis: Option<String>,
     /// Serve a strong or lww bucket as Redis database N; can be repeated. Append `,approximate` to
     /// allow commands such as INCR on an lww bucket, where they are not atomic
     #[arg(long = "db", value_name = "N=BUCKET", requires = "redis", value_parser = database)]
     databases: Vec<(u32, Database)>,
-    /// Run each connection's pipelined commands one at a time, even if their keys differ
+    /// Run each connection's pipelined commands one at a time, including reads and those on lww
+    /// buckets
     #[arg(long, requires = "redis")]
     redis_serial: bool,
+    /// Run pipelined writes to different keys concurrently in strong buckets too. They are faster,
+    /// but can take effect out of order
+    #[arg(long, requires = "redis", conflicts_with = "redis_serial")]
+    redis_unordered: bool,
     /// Refuse Lua scripts
     #[arg(long, requires = "redis")]
     no_redis_scripts: bool,
 }
 
 const HELP: &str = "\
-Example: curl -X PUT --data-binary Ada http://127.0.0.1:7480/v1/kv/default/user:1
-Example: annulet gateway --redis 127.0.0.1:6379 --db 0=sessions
-The HTTP API is described at /v1/openapi.json. Callers can read and write whatever the profile \
-can, within --bucket and --read-only. Without a token, every user of this machine is a caller.";
+Example: annulet gateway --token-file tokens --redis 127.0.0.1:6379 --db 0=sessions
+Example: curl --oauth2-bearer \"$(cat tokens)\" http://127.0.0.1:7480/v1/kv/default/user:1
+The gateway requires a token, or --no-auth. The HTTP API is described at /v1/openapi.json. Callers \
+can read and write whatever the profile can, within --bucket and --read-only.";
 
 pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Failure> {
+    signals::ignore_hangup()?;
     let sources = Sources {
         tls: args.tls_cert.zip(args.tls_key),
         token_file: args.token_file,
@@ -103,12 +112,14 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
             databases: args.redis.databases,
             read_only: args.read_only,
             serial: args.redis.redis_serial,
+            unordered: args.redis.redis_unordered,
             allows_scripts: !args.redis.no_redis_scripts,
         },
         rights: Rights {
             buckets: args.buckets,
             read_only: args.read_only,
         },
+        no_auth: args.no_auth,
         limits: Limits {
             connections: args.connections as usize,
             request_timeout: args.request_timeout,
@@ -119,13 +130,14 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
     };
     let bound = Bound::new(options, sources).await?;
     annulet_server::raise_open_files();
-    let mut options = connect::following_profile(common)?;
+    // Not resolved, so that the client can read its profile again.
+    let mut options = connect::options(common);
     // The circuit breaker opens after the client's timeout.
-    options.timeout = args.timeout.or(options.timeout);
-    let client = options.connect().await?;
+    options.timeout = args.timeout;
+    let client = options.connect_eagerly().await?;
     let client = client.with_circuit_breaker(!args.no_circuit_breaker);
     let gateway = bound.open(client.clone()).await?;
-    let mut signals = StopSignals::catch()?;
+    let mut signals = StopSignals::catch()?.without_hangup();
     announce(&gateway, common).map_err(Failure::cut_off)?;
     let stop = async {
         signals.next().await;

@@ -33,7 +33,7 @@ fn the_gateway_serves_every_bucket_mode() {
     siblings_are_a_conflict(&gateway);
     keys_are_listed_by_prefix(&gateway);
     the_etag_changes_when_a_sibling_expires(&gateway, &dev);
-    a_ttl_in_months_gets_a_warning(&gateway);
+    an_ambiguous_ttl_is_refused(&gateway);
     other_transfer_codings_are_refused_and_counted(&gateway);
     memory::values_on_both_sides_of_each_read_limit_arrive_whole(&gateway);
     memory::chunked_uploads_are_charged_as_they_grow(&gateway);
@@ -62,11 +62,10 @@ fn the_etag_changes_when_a_sibling_expires(gateway: &Gateway, dev: &Dev) {
     revalidate(&after).expect(304);
 }
 
-fn a_ttl_in_months_gets_a_warning(gateway: &Gateway) {
-    for (ttl, warns) in [("30M", true), ("30m", false), ("30months", false)] {
+fn an_ambiguous_ttl_is_refused(gateway: &Gateway) {
+    for (ttl, status) in [("30M", 400), ("30m", 204), ("30months", 204)] {
         let put = format!("PUT /v1/kv/default/ttl?ttl={ttl}");
-        let reply = gateway.call(&put, &[], "").expect(204);
-        assert_eq!(reply.header("annulet-warning").is_some(), warns, "{ttl}");
+        gateway.call(&put, &[], "").expect(status);
     }
 }
 
@@ -362,6 +361,29 @@ fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
 }
 
 #[test]
+fn idle_connections_leave_a_slot_for_probes() {
+    let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
+    let gateway = Gateway::start(&dev, "--request-timeout 10m --connections 4");
+    let closes = |caller: &mut caller::Caller<_>| {
+        let reply = caller.call("GET /healthz", &[], "").expect(200);
+        reply.header("connection") == Some("close")
+    };
+    let mut pool = Vec::new();
+    for _ in 0..8 {
+        let mut caller = gateway.connect();
+        if closes(&mut caller) {
+            caller.expect_closed();
+        } else {
+            pool.push(caller);
+        }
+    }
+    assert_eq!(pool.len(), 3);
+    assert!(!pool.iter_mut().any(closes));
+    pool.pop();
+    wait_until(|| !closes(&mut gateway.connect()));
+}
+
+#[test]
 fn the_gateway_distinguishes_unknown_outcomes_from_unavailability() {
     let dev = Dev::start();
     let gateway = Gateway::start(&dev, "--timeout 500ms");
@@ -474,6 +496,10 @@ fn the_gateway_refuses_to_start_with_unsafe_or_unusable_settings() {
     for (flags, expected) in [
         ("--listen 0.0.0.0:0", "requires TLS and a token"),
         ("--listen 0.0.0.0:0 --token-file strong", "add --tls-cert"),
+        ("--listen 0.0.0.0:0 --no-auth", "requires TLS and a token"),
+        ("--listen 127.0.0.1:0", "or pass --no-auth"),
+        ("--redis 127.0.0.1:0 --db 0=default", "requires a token"),
+        ("--no-auth --token-file strong", "would ignore the token"),
         ("--listen 127.0.0.1", "specify a host and a port"),
         ("--token-file weak", "weak: expected 1 to 16 tokens"),
         ("--tls-cert weak --tls-key weak", "expected a certificate"),

@@ -150,9 +150,9 @@ fn status_shows_unused_capacity_and_distinguishes_degraded_from_outage() {
 }
 
 #[test]
-fn a_capital_m_in_a_duration_gets_a_warning() {
+fn a_capital_m_in_a_duration_is_refused() {
     let place = Place::new();
-    for (line, warns) in [
+    for (line, is_refused) in [
         ("put k v --ttl 30M", true),
         ("cas k v --if-absent --ttl=30M", true),
         ("increment k --ttl 30M", true),
@@ -163,12 +163,12 @@ fn a_capital_m_in_a_duration_gets_a_warning() {
         ("bucket set b --grace 30M", true),
         ("put k 30M --ttl 30m", false),
         ("put k v --ttl 30months", false),
-        ("put k v --ttl 30M --json", false),
+        ("put k v --ttl 30M --json", true),
         ("bucket create b --cache 30M", false),
     ] {
         let done = run(&place, line);
-        let count = done.stderr.matches("is 913 days, because `M`").count();
-        assert_eq!(count, usize::from(warns), "{line}: {done:?}");
+        let says_why = done.stderr.contains("write `min` for minutes, or `months`");
+        assert_eq!(says_why, is_refused, "{line}: {done:?}");
     }
 }
 

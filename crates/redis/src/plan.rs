@@ -201,11 +201,14 @@ pub enum Step {
     Keyspace(Keyspace),
 }
 
-/// Consecutive commands, grouped by key. The groups are independent of each other.
+/// Consecutive commands, grouped by key.
 #[derive(Debug, Default)]
 pub struct Batch {
     pub groups: Vec<(Bytes, Vec<Operation>)>,
     group_of_key: BTreeMap<Bytes, usize>,
+    /// For each group, the index of the command that decides when it runs: the last one that writes
+    /// its value, or else its first one.
+    turns: Vec<usize>,
     outputs: Vec<Output>,
 }
 
@@ -218,6 +221,23 @@ enum Output {
 }
 
 impl Batch {
+    /// The indexes of the groups, in rounds that keep the order of the writes to different keys.
+    /// The keys of one command share a round, and so do consecutive reads.
+    pub fn rounds(&self) -> Vec<Vec<usize>> {
+        let is_read = |at: usize| {
+            self.groups[at]
+                .1
+                .iter()
+                .all(|one| one.access() == Access::Read)
+        };
+        let mut order = Vec::from_iter(0..self.groups.len());
+        order.sort_by_key(|at| self.turns[*at]);
+        let reads = Vec::from_iter((0..order.len()).map(is_read));
+        let rounds =
+            order.chunk_by(|a, b| self.turns[*a] == self.turns[*b] || reads[*a] && reads[*b]);
+        rounds.map(<[usize]>::to_vec).collect()
+    }
+
     /// The reply to each command, given the replies of each group.
     pub fn assemble(self, replies: Vec<Vec<Reply>>) -> Vec<Reply> {
         let mut replies: Vec<_> = replies.into_iter().map(Vec::into_iter).collect();
@@ -238,9 +258,15 @@ impl Batch {
                 .group_of_key
                 .entry(key.clone())
                 .or_insert(self.groups.len());
-            match self.groups.get_mut(at) {
-                Some((_, operations)) => operations.push(operation),
-                None => self.groups.push((key, vec![operation])),
+            let turn = self.outputs.len();
+            if let Some((_, operations)) = self.groups.get_mut(at) {
+                if matches!(operation.access(), Access::Overwrite | Access::Modify) {
+                    self.turns[at] = turn;
+                }
+                operations.push(operation);
+            } else {
+                self.groups.push((key, vec![operation]));
+                self.turns.push(turn);
             }
             groups.push(at);
         }

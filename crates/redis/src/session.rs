@@ -28,6 +28,8 @@ use std::time::Duration;
 pub trait Host {
     fn settings(&self) -> &Settings;
     fn accepts(&self, password: &[u8]) -> bool;
+    /// Whether a database's writes take effect in the order of their commands.
+    fn orders_writes(&self, database: u32) -> bool;
     fn status(&self) -> Status;
     /// `None` if scripts are turned off.
     fn scripts(&self) -> Option<MutexGuard<'_, Cache>>;
@@ -184,9 +186,13 @@ impl<W, M: Default> Session<W, M> {
         };
         match action {
             Action::Reply(reply) => self.window.push_reply(reply, origin),
-            Action::Run(work) => self
-                .window
-                .push_job(work, self.state.database, bytes, origin),
+            Action::Run(work) => {
+                let database = self.state.database;
+                let is_write = matches!(&work, Work::Command(command) if command.is_write());
+                let is_ordered = is_write && host.orders_writes(database);
+                self.window
+                    .push_job(work, database, is_ordered, bytes, origin);
+            }
             Action::Quit => self.close_with(Reply::OK),
         }
         self.encode_replies();

@@ -53,6 +53,7 @@ impl LocalRedis {
             databases: (0..DATABASES).map(database).collect(),
             read_only: false,
             serial: false,
+            unordered: false,
             allows_scripts: true,
         };
         let (_, credentials) = watch::channel(Credentials::default());

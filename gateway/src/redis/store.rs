@@ -91,6 +91,8 @@ pub(super) struct Store {
     script_threads: Threads,
     metrics: Arc<RedisMetrics>,
     wait: Duration,
+    /// Whether strong buckets too write different keys concurrently.
+    is_unordered: bool,
 }
 
 struct Opened {
@@ -118,6 +120,7 @@ impl Store {
         databases: BTreeMap<u32, Database>,
         budget: Budget,
         wait: Duration,
+        is_unordered: bool,
         metrics: Arc<RedisMetrics>,
     ) -> annulet::Result<Self> {
         let mut opened = BTreeMap::new();
@@ -148,7 +151,17 @@ impl Store {
             script_threads: Threads::new(metrics.abandoned_scripts.clone()),
             metrics,
             wait,
+            is_unordered,
         })
+    }
+
+    /// Whether a connection's writes take effect in order. A bucket that is not known yet may be
+    /// strong.
+    pub(super) fn orders_writes(&self, db: u32) -> bool {
+        let view = self.client.view();
+        let opened = self.databases.get(&db);
+        let policy = opened.and_then(|opened| view.bucket_named(&opened.database.bucket));
+        !self.is_unordered && policy.is_none_or(|policy| policy.mode == Mode::Strong)
     }
 
     /// The time that expiry follows, with the resolution of the gateway's own clock.

@@ -150,7 +150,7 @@ class Benchmark:
                 "tls-cert": self.certs / "server.pem",
                 "tls-key": self.certs / "server.key",
             }
-            command = store.build.command("--json", "gateway", *flags(options))
+            command = store.build.command("--json", "gateway", "--no-auth", *flags(options))
             env = store.build.env(store.nodes.profile)
             process = stack.enter_context(running(command, log, env))
             await_output(process, log, "redis_url")

@@ -52,7 +52,7 @@ impl Supervisor {
         let runtime = builder.enable_all().build().map_err(no_thread)?;
         let mut signals = {
             let _entered = runtime.enter();
-            StopSignals::catch()?
+            StopSignals::catch()?.without_hangup()
         };
         if exit_with_stdin {
             signals.watch_stdin()?;
@@ -62,7 +62,7 @@ impl Supervisor {
         let supervise = move || {
             let asked = runtime.block_on(async {
                 tokio::select! {
-                    why = asked_to_stop(signals) => {
+                    why = signals.next() => {
                         tracing::info!("shutting down on {why}");
                         true
                     }
@@ -138,17 +138,6 @@ impl Supervisor {
         let exit = self.conclude(outcome);
         // `std::process::exit` would run RocksDB's destructors, which wait for its threads.
         signal_hook::low_level::exit(exit as i32)
-    }
-}
-
-/// Waits for a request to stop, and names it.
-async fn asked_to_stop(mut signals: StopSignals) -> &'static str {
-    loop {
-        match signals.next().await {
-            // The server reloads its certificates.
-            "SIGHUP" => {}
-            reason => return reason,
-        }
     }
 }
 

@@ -21,7 +21,12 @@ impl Gateway {
     }
 
     pub(crate) fn command(dev: &Dev, flags: &str) -> Command {
-        let args = format!("gateway --listen 127.0.0.1:0 {flags}");
+        let open = if flags.contains("--token-file") {
+            ""
+        } else {
+            "--no-auth"
+        };
+        let args = format!("gateway --listen 127.0.0.1:0 {open} {flags}");
         let args: Vec<&str> = args.split_whitespace().collect();
         dev.place.command(&args)
     }

@@ -30,12 +30,14 @@ fn dev_serves_redis_and_keeps_its_data() {
 }
 
 #[test]
-fn a_gateway_accepts_connections_during_its_shutdown_delay() {
+fn sighup_neither_stops_a_gateway_nor_ends_its_shutdown_delay() {
     let dev = Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new());
     let redis = Redis::start(&dev, "--db 0=default --shutdown-delay 10m");
-    redis.http.running.signal("TERM");
-    for _ in 0..20 {
-        assert_eq!(redis.connect().call("SET k v"), "+OK");
+    for signal in ["HUP", "HUP", "TERM", "HUP"] {
+        redis.http.running.signal(signal);
+        for _ in 0..20 {
+            assert_eq!(redis.connect().call("SET k v"), "+OK");
+        }
     }
     redis.http.running.signal("INT");
     assert_eq!(redis.http.running.ended(), 0);
@@ -56,7 +58,7 @@ fn redis_flags_are_checked_at_start_up() {
         ("GATEWAY --db 0=missing", "missing"),
         ("GATEWAY --db 0=siblings", "siblings"),
     ] {
-        let args = args.replace("GATEWAY", "gateway --redis 127.0.0.1:0");
+        let args = args.replace("GATEWAY", "gateway --no-auth --redis 127.0.0.1:0");
         let done = dev.run(&args.split(' ').collect::<Vec<_>>()).expect(2);
         assert!(done.stderr.contains(expected), "{args}: {done:?}");
     }
@@ -70,7 +72,33 @@ fn redis_pipelines_are_answered_in_order() {
     a_pipeline_can_be_written_before_any_reply_is_read(&redis);
     the_body_of_an_http_request_does_not_run(&redis);
     a_stop_answers_every_command_that_it_applied(redis, &dev);
-    each_key_sees_its_commands_in_order(&Redis::start(&dev, "--db 0=strong --redis-serial"));
+    for flag in ["--redis-serial", "--redis-unordered"] {
+        each_key_sees_its_commands_in_order(&Redis::start(&dev, &format!("--db 0=strong {flag}")));
+    }
+}
+
+#[test]
+fn a_flag_in_a_strong_bucket_is_never_visible_before_the_data_of_its_pipeline() {
+    let dev = super::dev_with_every_mode();
+    let redis = Redis::start(&dev, "--db 0=strong");
+    let [mut writer, mut reader] = [(); 2].map(|()| redis.connect());
+    for round in 0..20 {
+        let keys = Vec::from_iter((0..8).map(|part| format!("{round}:{part}")));
+        let mut commands = Vec::from_iter(keys.iter().map(|key| set(key, 200_000)));
+        commands.push(format!("SET flag {round}"));
+        // Many clients wrap a pipeline in a transaction.
+        let is_transaction = round % 2 == 1;
+        if is_transaction {
+            commands.insert(0, "MULTI".into());
+            commands.push("EXEC".into());
+        }
+        writer.send(commands.join("\r\n") + "\r\n");
+        let mut flags = (0..100_000).map(|_| reader.call("GET flag"));
+        assert!(flags.any(|flag| flag == round.to_string()));
+        assert_eq!(reader.call(&format!("EXISTS {}", keys.join(" "))), ":8");
+        let replies = writer.replies(if is_transaction { 20 } else { 9 });
+        assert_eq!(replies.last().unwrap(), "+OK");
+    }
 }
 
 fn each_key_sees_its_commands_in_order(redis: &Redis) {

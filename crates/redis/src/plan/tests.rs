@@ -87,6 +87,22 @@ fn replies_return_to_their_commands() {
 }
 
 #[test]
+fn a_transaction_writes_its_keys_in_the_order_of_their_last_values() {
+    for (script, expected) in [
+        ("SET a 1; SET b 1; EXPIRE a 9; GET a", "a b"),
+        ("DEL b; SET a 1; SET b 1", "a b"),
+        ("MSET a 1 b 1; EXPIRE a 9; EXPIRE b 9; INCR c", "ab c"),
+        ("GET a; TTL b; DEL c; GET d; EXPIRE e 9", "ab c d e"),
+    ] {
+        let batch = batch(script);
+        let key = |at: &usize| char::from(batch.groups[*at].0[0]);
+        let rounds = batch.rounds().into_iter();
+        let rounds = Vec::from_iter(rounds.map(|round| String::from_iter(round.iter().map(key))));
+        assert_eq!(rounds.join(" "), expected, "{script}");
+    }
+}
+
+#[test]
 fn the_command_table_agrees_with_the_parser() {
     for spec in COMMANDS {
         let arguments = match spec.name {

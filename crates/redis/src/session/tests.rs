@@ -11,6 +11,10 @@ impl Host for Settings {
         password == b"secret"
     }
 
+    fn orders_writes(&self, database: u32) -> bool {
+        database == 2
+    }
+
     fn status(&self) -> Status {
         Status::default()
     }
@@ -260,20 +264,27 @@ fn cancelling_answers_every_command_in_flight() {
 proptest! {
     #[test]
     fn a_command_starts_exactly_when_no_earlier_one_conflicts(
-        commands in prop::collection::vec("[a-h]{0,3}", 1..40),
+        commands in prop::collection::vec(("[a-h]{0,3}", any::<bool>()), 1..40),
         choices: [usize; 32],
         serial in prop::bool::weighted(0.1),
+        is_ordered: bool,
     ) {
         let mut tester = Tester::new(|settings| settings.serial = serial);
-        for keys in &commands {
-            let name = if keys.is_empty() { "DBSIZE" } else { "DEL" };
+        tester.session.state.database = if is_ordered { 2 } else { 0 };
+        for (keys, is_write) in &commands {
+            let name = match (keys.is_empty(), is_write) {
+                (true, _) => "DBSIZE",
+                (false, true) => "DEL",
+                (false, false) => "MGET",
+            };
             let line = format!("{name}{}\n", keys.replace("", " "));
             tester.session.handle_input(line.as_bytes());
         }
         let conflict = |a: u64, b: u64| {
-            let a = &commands[a as usize];
-            let b = &commands[b as usize];
-            serial || a.is_empty() || b.is_empty() || a.contains(|key| b.contains(key))
+            let (a, a_writes) = &commands[a as usize];
+            let (b, b_writes) = &commands[b as usize];
+            let shares_key = a.is_empty() || b.is_empty() || a.contains(|key| b.contains(key));
+            serial || shares_key || is_ordered && (*a_writes || *b_writes)
         };
         let mut unfinished: BTreeSet<u64> = (0..commands.len() as u64).collect();
         let replies: String = unfinished.iter().map(|id| format!(":{id}|")).collect();

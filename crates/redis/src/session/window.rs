@@ -1,7 +1,7 @@
 //! The commands of one connection that are in flight.
 //!
-//! Commands on the same key run in order, and commands on different keys run concurrently. A
-//! command without keys, `WATCH` and `EXEC` are barriers: they follow every earlier command, and
+//! Commands on the same key run in order, and commands on different keys run concurrently. An
+//! ordered write, a command without keys, `WATCH` and `EXEC` follow every earlier command, and
 //! precede every later one. Replies are always in order.
 
 use super::{Job, Work};
@@ -18,6 +18,8 @@ pub(super) struct Window<W, M> {
     unfinished: usize,
     /// The last unfinished job for each key's hash. A collision only orders two unrelated jobs.
     last_on_key: BTreeMap<u64, u64>,
+    /// The id of the last ordered write. It follows all earlier jobs.
+    last_ordered: Option<u64>,
     ready: VecDeque<Job<W>>,
     /// Nothing is admitted until every job has finished.
     is_at_barrier: bool,
@@ -57,6 +59,7 @@ impl<W, M: Default> Window<W, M> {
             bytes: 0,
             unfinished: 0,
             last_on_key: BTreeMap::new(),
+            last_ordered: None,
             ready: VecDeque::new(),
             is_at_barrier: false,
             is_serial,
@@ -83,7 +86,14 @@ impl<W, M: Default> Window<W, M> {
         self.slots.push_back(slot);
     }
 
-    pub(super) fn push_job(&mut self, work: Work<W>, database: u32, bytes: usize, origin: Origin) {
+    pub(super) fn push_job(
+        &mut self,
+        work: Work<W>,
+        database: u32,
+        is_ordered: bool,
+        bytes: usize,
+        origin: Origin,
+    ) {
         let id = self.first + self.len() as u64;
         let mut slot = Slot::new(bytes, origin);
         if let Work::Command(command) = &work
@@ -102,10 +112,16 @@ impl<W, M: Default> Window<W, M> {
                 follow(&mut self.slots[(last - self.first) as usize]);
             }
         }
-        if slot.keys.is_empty() {
-            self.is_at_barrier = true;
-            self.slots.iter_mut().for_each(follow);
+        let is_barrier = slot.keys.is_empty();
+        let last_ordered = self.last_ordered.and_then(|id| id.checked_sub(self.first));
+        if is_barrier || is_ordered {
+            let start = last_ordered.unwrap_or(0) as usize;
+            self.slots.range_mut(start..).for_each(follow);
+            self.last_ordered = Some(id);
+        } else if let Some(at) = last_ordered {
+            follow(&mut self.slots[at as usize]);
         }
+        self.is_at_barrier |= is_barrier;
         let job = Job { id, database, work };
         if slot.blockers == 0 {
             self.ready.push_back(job);

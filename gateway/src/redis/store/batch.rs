@@ -4,7 +4,7 @@ use super::key::{Request, size};
 use super::{Done, Failure, Result, Seen, Target, Watch};
 use crate::budget::Reservation;
 use annulet_redis::operation::{Operation, too_large};
-use annulet_redis::plan::Step;
+use annulet_redis::plan::{Batch, Step};
 use annulet_redis::{Command, Reply};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -49,10 +49,7 @@ impl Target<'_> {
         let mut replies = Vec::new();
         for step in self.rules.steps(commands)? {
             let result = match step {
-                Step::Batch(batch) => {
-                    let of_groups = self.run_groups(&batch.groups, &mut tally).await;
-                    of_groups.map(|of_groups| batch.assemble(of_groups))
-                }
+                Step::Batch(batch) => self.run_rounds(batch, &mut tally).await,
                 Step::Keyspace(command) => {
                     let done = Box::pin(self.run_keyspace(command)).await;
                     done.and_then(|done| tally.add(done))
@@ -94,6 +91,25 @@ impl Target<'_> {
         let mut done = Box::pin(self.enqueue(&key, request)).await?;
         done.replies = batch.assemble(vec![done.replies]);
         Ok(done)
+    }
+
+    async fn run_rounds(&self, mut batch: Batch, tally: &mut Tally<'_>) -> Result<Vec<Reply>> {
+        if !self.store.orders_writes(self.db) {
+            let replies = self.run_groups(&batch.groups, tally).await?;
+            return Ok(batch.assemble(replies));
+        }
+        let mut replies = vec![Vec::new(); batch.groups.len()];
+        for round in batch.rounds() {
+            let groups = round
+                .iter()
+                .map(|at| std::mem::take(&mut batch.groups[*at]));
+            let groups: Vec<_> = groups.collect();
+            let done = self.run_groups(&groups, tally).await?;
+            for (at, done) in round.into_iter().zip(done) {
+                replies[at] = done;
+            }
+        }
+        Ok(batch.assemble(replies))
     }
 
     /// Returns the replies of each group. After a failure it starts no more groups, but waits for

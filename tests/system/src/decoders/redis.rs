@@ -114,6 +114,10 @@ impl Host for Gateway {
         password == PASSWORD
     }
 
+    fn orders_writes(&self, database: u32) -> bool {
+        database == 0
+    }
+
     fn status(&self) -> Status {
         Status::default()
     }

@@ -50,6 +50,7 @@ async fn nor_does_it_return_through_the_redis_gateway() {
     let pairs: Vec<_> = pairs.map(|(from, to)| format!("{from}={to}")).collect();
     let mut gateway = tokio::process::Command::new(binary())
         .args(["gateway", "--redis", "127.0.0.1:0", "--db", "0=default"])
+        .arg("--no-auth")
         .env("ANNULET_PROFILE", cluster.directory().join("profile.toml"))
         .env("ANNULET_ADDRESS_MAP", pairs.join(","))
         .stdout(Stdio::piped())
