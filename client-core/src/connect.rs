@@ -9,6 +9,8 @@ mod sources;
 mod tests;
 mod url;
 
+pub(crate) use sources::variable_beside_profile;
+
 use crate::client::Client;
 use crate::config::Config;
 use crate::driver::bootstrap::{Bootstrap, empty_view};

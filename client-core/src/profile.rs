@@ -96,10 +96,19 @@ impl Profile {
     ///
     /// # Errors
     /// `InvalidInput` if no profile is found or it cannot be read. Also if the search finds one
-    /// that another user has placed in a world-writable directory such as `/tmp`.
+    /// that another user has placed in a world-writable directory such as `/tmp`. Without a path,
+    /// also if a variable such as `ANNULET_URL` is set, which only [`ConnectOptions`] applies.
+    ///
+    /// [`ConnectOptions`]: crate::ConnectOptions
     pub fn find(explicit: Option<&Path>) -> Result<Self> {
         if let Some(path) = explicit {
             return Self::load(path);
+        }
+        if let Some(name) = crate::connect::variable_beside_profile() {
+            return Err(invalid(format!(
+                "{name} is set, but a profile would ignore it: connect with `ConnectOptions`, or \
+                 unset it"
+            )));
         }
         if let Some(path) = std::env::var_os(PROFILE_VARIABLE).filter(|path| !path.is_empty()) {
             return Self::load(Path::new(&path));

@@ -14,7 +14,7 @@ use std::ffi::OsString;
 pub(crate) struct WatchArgs {
     /// The key
     key: OsString,
-    /// Bucket to use. Defaults to the profile's bucket, then `default`
+    /// Bucket to use. Defaults to the bucket of the URL or the profile, then `default`
     #[arg(long, value_name = "NAME")]
     bucket: Option<String>,
     /// Consistency level: quorum or local_quorum [default: quorum]

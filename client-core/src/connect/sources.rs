@@ -33,6 +33,12 @@ impl Environment for Process<'_> {
     }
 }
 
+/// The first variable that is set, of those that a profile cannot apply.
+pub(crate) fn variable_beside_profile() -> Option<&'static str> {
+    let is_set = |name: &&str| Process(&[]).variable(name).is_some();
+    [URL, SEEDS, CA, CERT, KEY].into_iter().find(is_set)
+}
+
 /// See [`ConnectOptions::resolve`].
 pub(super) fn resolve(
     mut options: ConnectOptions,

@@ -13,7 +13,6 @@ use http::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName, TRANSFER_ENCODIN
 use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use std::sync::Once;
 
 impl Api {
     /// Everything that can refuse the request is checked before its body is read.
@@ -44,9 +43,6 @@ impl Api {
                 &mut response,
                 &entity_tag(&written.version, written.siblings),
             );
-        }
-        if write.has_ttl_in_months {
-            warn_of_months(&mut response);
         }
         Ok(response)
     }
@@ -128,8 +124,6 @@ impl Api {
             key,
             conditions,
             options,
-            // No other valid unit has a capital letter.
-            has_ttl_in_months: query.bytes("ttl").is_some_and(|ttl| ttl.contains(&b'M')),
         })
     }
 
@@ -160,7 +154,6 @@ struct Write<'a> {
     key: &'a [u8],
     conditions: Conditions,
     options: WriteOptions,
-    has_ttl_in_months: bool,
 }
 
 impl Write<'_> {
@@ -271,14 +264,6 @@ fn refuse_transformed(request: &Parts) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Few callers read response headers, so the operator is warned too, once.
-fn warn_of_months(response: &mut Response) {
-    static LOGGED: Once = Once::new();
-    let warning = "the unit M in a request's ttl means months; write m for minutes";
-    LOGGED.call_once(|| text::warn(warning));
-    reply::set(response, WARNING, warning);
-}
-
 fn too_large(limit: usize) -> Refusal {
     let why = format!("the value is longer than {limit} bytes, the cluster's maximum value size");
     Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "InvalidInput", why)
@@ -295,7 +280,6 @@ fn acknowledge(written: &Written) -> Response {
     response
 }
 
-const WARNING: HeaderName = HeaderName::from_static("annulet-warning");
 const SUPERSEDED: HeaderName = HeaderName::from_static("annulet-superseded");
 /// Reads and writes of a conditional request before it gives way to other writers.
 const ATTEMPTS_MAX: usize = 8;

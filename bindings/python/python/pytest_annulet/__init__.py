@@ -49,6 +49,8 @@ def annulet_cluster(pytestconfig: pytest.Config) -> Iterator[LocalCluster]:
 @pytest.fixture
 def annulet_profile(annulet_cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The cluster's profile, which ANNULET_PROFILE names during the test."""
+    for name in ("URL", "SEEDS", "CA", "CERT", "KEY"):
+        monkeypatch.delenv(f"ANNULET_{name}", raising=False)
     monkeypatch.setenv("ANNULET_PROFILE", str(annulet_cluster.profile))
     return annulet_cluster.profile
 
