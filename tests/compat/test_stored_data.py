@@ -291,13 +291,13 @@ class TestFeatureLevel3:
 def test_regions_sets_and_forwarding_hints_are_kept(current, fixture, tmp_path):
     stored.unpack(fixture / "regions", tmp_path)
     with Cluster(current, tmp_path) as cluster:
-        raise_level(cluster, ahead=1, behind=2)
-        cluster.start(1)
+        cluster.start(1, 2)
+        wait_for("forwarding", lambda: cluster.metric(1, "annulet_forwarded_total"))
+        cluster.stop(2)
         assert cluster.cli("bucket", "show", "homed")["regions"] == ["eu"]
         with stored.redis(cluster, "homed") as call:
             assert [call("SADD set b c"), call("SCARD set")] == [1, 3]
         cluster.start(2)
-        wait_for("forwarding", lambda: cluster.metric(1, "annulet_forwarded_total"))
         cluster.configure_joiner(3)
         cluster.config(3).write_text('region = "asia"\n' + cluster.config(3).read_text())
         cluster.launch(3, current)
