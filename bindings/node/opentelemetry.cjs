@@ -83,7 +83,7 @@ function traced(bucketOf) {
         if (result instanceof Lock) bucketOfLock.set(result, this)
         return result
       } catch (error) {
-        if (error instanceof AnnuletError) result = error.results ?? undefined
+        if (error instanceof AnnuletError) result = Reflect.get(error, 'results') ?? undefined
         const isConflict = error instanceof AnnuletError && error.code === 'Conflict'
         if (isConflict && CONDITIONAL.includes(operation)) {
           span?.setAttribute('db.response.status_code', 'Conflict')

@@ -20,8 +20,8 @@ macro_rules! ignore {
 /// Defines methods that check their last argument.
 macro_rules! descend {
     ($this:ty; $($method:ident($($argument:ty),*))*) => {
-        $(fn $method<T: Serialize + ?Sized>(self: $this, $(_: $argument,)* value: &T) -> Result<()> {
-            value.serialize(Check)
+        $(fn $method<T: Serialize + ?Sized>(self: $this, $(_: $argument,)* last: &T) -> Result<()> {
+            last.serialize(Check)
         })*
     };
 }
