@@ -1,21 +1,38 @@
-//! Tracks the requests that one operation has sent to each replica, and decides whether to retry a
-//! replica that failed.
+//! Chooses the replicas of an operation, waits for them and retries them, in every mode.
+//!
+//! An operation [begins](Replicas::begin) each phase with a [`Plan`]. After each event it sends to
+//! the [next](Replicas::next) replica whose reply it wants, until none is left. A replica that is
+//! slow no longer [counts](Replicas::counts), so the operation asks another or stores a hint.
+//!
+//! # Layout
+//! - this file: the state of each replica, and its responses
+//! - `plan`, `timers`: how long a request waits, and what happens then
+//! - `failures`, `refusals`: what a failure means, and when refusals decide an operation
+//! - `fallbacks`: the nodes that stand in for replicas
 
+mod failures;
+mod fallbacks;
+mod plan;
 mod refusals;
+mod timers;
+
+pub(crate) use failures::failure_error;
+pub(crate) use fallbacks::{FALLBACKS_FIRST, FallbackList};
+pub use plan::{Plan, READ_OVERDUE_MS, WRITE_OVERDUE_MS};
+pub(crate) use plan::{Waits, late_us, travel_ms};
 
 use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
-use super::read::SLOW_MS;
-use super::{Attempt, SendFailure};
+use super::{Attempt, Effect, Response, SendFailure};
 use crate::error::{Error, ErrorKind, Reason};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Refusal, RefusalKind};
-use refusals::{REFUSED_WAIT_MS, Scope};
+use annulet_protocol::message::{Answer, Refusal, RefusalKind};
+use annulet_ring::placement::replicas::Nodes;
+use annulet_ring::quorum::Quorum;
+use failures::{Verdict, evaluate_failure, evaluate_refusal};
+use failures::{is_transient, is_unavailable, refusal_error};
+use refusals::Scope;
 use smallvec::SmallVec;
-
-/// The assumed minimum throughput to one replica. Sending to three at this rate takes half of a 100
-/// Mbit/s link.
-const BYTES_PER_MS: usize = 2_000;
 
 /// The state of an operation's request to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +78,41 @@ pub struct Replica {
     is_unreachable: bool,
     /// Set if its last attempt got a definite refusal.
     refused: Option<Scope>,
+    /// The node was down when the phase began.
+    was_down: bool,
+    pub(crate) waits: Waits,
+}
+
+impl Replica {
+    fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            state: ReplicaState::Idle,
+            tries: 0,
+            absent: false,
+            is_recovering: false,
+            is_unreachable: false,
+            refused: None,
+            was_down: false,
+            waits: Waits::default(),
+        }
+    }
 }
 
 /// The replicas of one operation under one view.
 #[derive(Clone, Debug, Default)]
 pub struct Replicas {
+    /// In the order to ask them.
     list: SmallVec<[Replica; 3]>,
+    plan: Plan,
+    /// The phase has not used its one chance to hedge.
+    may_hedge: bool,
+    /// See [`Replicas::hurry`].
+    patience_ms: Option<u64>,
+    /// The latency probe, which the operation does not wait for.
+    probe: Option<(NodeId, Attempt)>,
+    /// See [`Replicas::complete`].
+    is_complete: bool,
     round: u16,
     messages: u32,
     /// The most recent replica error.
@@ -77,26 +123,15 @@ pub struct Replicas {
     full: Option<Box<Error>>,
     /// The highest epoch for which a view was requested.
     wanted_epoch: u64,
-    /// Overrides the default if distant replicas need longer.
-    suspect_after_ms: u64,
     /// The operation was refused, and only replicas that are known to be down have yet to reply.
-    is_hurried: bool,
+    is_refusing: bool,
 }
 
 impl Replicas {
     /// Starts with all replicas idle, in the given order.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        let idle = |node| Replica {
-            node,
-            state: ReplicaState::Idle,
-            tries: 0,
-            absent: false,
-            is_recovering: false,
-            is_unreachable: false,
-            refused: None,
-        };
         Self {
-            list: nodes.into_iter().map(idle).collect(),
+            list: nodes.into_iter().map(Replica::new).collect(),
             ..Self::default()
         }
     }
@@ -107,9 +142,115 @@ impl Replicas {
         self
     }
 
-    /// Appends idle nodes.
-    pub fn add(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
-        self.list.extend(Self::new(nodes).list);
+    /// Starts a phase with these replicas, in this order.
+    pub fn begin(
+        &mut self,
+        core: &Core,
+        now: Now,
+        ctx: &OpContext,
+        plan: Plan,
+        nodes: impl IntoIterator<Item = NodeId>,
+    ) {
+        self.restart(nodes);
+        self.set_plan(core, now, ctx, plan);
+    }
+
+    /// Sets the times of the replicas that have not been asked.
+    pub fn set_plan(&mut self, core: &Core, now: Now, ctx: &OpContext, plan: Plan) {
+        self.plan = plan;
+        self.may_hedge = !self.is_complete;
+        for replica in self.list.iter_mut().filter(|replica| replica.tries == 0) {
+            replica.was_down = core.peers.is_down(replica.node);
+            replica.waits = plan.waits(core, now, ctx, replica.node);
+        }
+    }
+
+    /// Appends idle nodes, unless they are tracked.
+    pub fn add(
+        &mut self,
+        core: &Core,
+        now: Now,
+        ctx: &OpContext,
+        nodes: impl IntoIterator<Item = NodeId>,
+    ) {
+        for node in nodes {
+            if !self.has(node) {
+                self.list.push(Replica {
+                    was_down: core.peers.is_down(node),
+                    waits: self.plan.waits(core, now, ctx, node),
+                    ..Replica::new(node)
+                });
+            }
+        }
+    }
+
+    /// Sorts the replicas by their [rank](Core::rank) for the plan.
+    pub fn rank(&mut self, core: &Core, now: Now, ctx: &OpContext, quorum: &Quorum) {
+        let mut order: Nodes = self.nodes().collect();
+        core.rank(self.plan.side, &ctx.op, quorum, &mut order, now);
+        let place = |replica: &Replica| order.iter().position(|node| *node == replica.node);
+        self.list.sort_by_key(place);
+    }
+
+    /// Puts this replica first, whatever its rank.
+    pub fn prefer(&mut self, node: Option<NodeId>) {
+        if let Some(node) = node {
+            self.list.sort_by_key(|replica| replica.node != node);
+        }
+    }
+
+    /// The first idle replica whose reply is wanted.
+    pub fn next(&self, wants: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let idle = self.iter().filter(|one| one.state == ReplicaState::Idle);
+        idle.map(|replica| replica.node).find(|node| wants(*node))
+    }
+
+    /// Whether a node has replied, or is in flight and not slow.
+    pub fn counts(&self, node: NodeId) -> bool {
+        self.is_done(node) || self.is_prompt(node)
+    }
+
+    /// Whether a request to a node is in flight and not slow.
+    pub fn is_prompt(&self, node: NodeId) -> bool {
+        self.is(node, |state| {
+            matches!(state, ReplicaState::InFlight { slow: false, .. })
+        })
+    }
+
+    /// Whether a node has failed or is slow.
+    pub fn is_missing(&self, node: NodeId) -> bool {
+        self.is(node, |state| state != ReplicaState::Idle) && !self.counts(node)
+    }
+
+    /// Whether any replica [counts](Self::counts).
+    pub fn any_counts(&self) -> bool {
+        self.nodes().any(|node| self.counts(node))
+    }
+
+    /// A replica that was not asked and is due for a probe, and the id of that message.
+    pub fn probe(&mut self, core: &mut Core, now: Now) -> Option<(NodeId, Attempt)> {
+        let is_asked = |node| !self.is(node, |state| state == ReplicaState::Idle);
+        let node = core.take_probe(self.nodes(), is_asked, now)?;
+        self.probe = Some((node, self.name()));
+        self.probe
+    }
+
+    /// Whether this message is the probe. It is sent even after the operation has ended.
+    pub fn is_probe(&self, node: NodeId, attempt: Attempt) -> bool {
+        self.probe == Some((node, attempt))
+    }
+
+    /// Notes that the operation has its result, so that unreachable replicas are given up.
+    pub fn complete(&mut self) {
+        self.is_complete = true;
+        self.may_hedge = false;
+        for replica in &mut self.list {
+            // A single failure may only mean that an idle connection had closed.
+            let is_down = replica.is_unreachable && (replica.was_down || replica.tries > 1);
+            if is_down && matches!(replica.state, ReplicaState::Waiting { .. }) {
+                replica.state = ReplicaState::Lost;
+            }
+        }
     }
 
     /// Drops replicas that have not been asked.
@@ -119,9 +260,11 @@ impl Replicas {
 
     /// Starts over with these replicas. Replies to earlier messages are ignored.
     pub fn restart(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
-        self.list = Self::new(nodes).list;
-        self.round = self.round.wrapping_add(1);
-        self.is_hurried = false;
+        self.list.clear();
+        self.list.extend(nodes.into_iter().map(Replica::new));
+        self.round = self.round.wrapping_add(u16::from(self.messages > 0));
+        self.patience_ms = None;
+        self.is_refusing = false;
     }
 
     /// Allocates an attempt id.
@@ -137,7 +280,7 @@ impl Replicas {
     /// Marks a replica as in flight, and returns the attempt id.
     pub fn sent(&mut self, node: NodeId, now_ms: u64) -> Attempt {
         let attempt = self.name();
-        self.is_hurried = false;
+        self.is_refusing = false;
         if let Some(replica) = self.get_mut(node) {
             replica.tries += 1;
             replica.refused = None;
@@ -158,13 +301,34 @@ impl Replicas {
         }
     }
 
-    /// Handles a refusal by a node at `epoch`. Returns the epoch of the view to fetch, if a newer
-    /// one is needed and not yet requested.
-    pub fn refused(
+    /// Handles a response if it is a refusal or a failure, and may ask for a newer view. `from` is
+    /// the node and its epoch. Other answers are left to the operation.
+    pub fn handle_failure<T>(
         &mut self,
         core: &mut Core,
         now: Now,
-        start: &OpContext,
+        ctx: &OpContext,
+        from: (NodeId, Option<u64>),
+        response: &Response,
+    ) -> Option<Effect<T>> {
+        let (node, epoch) = from;
+        match response {
+            Ok(Answer::Refused(refusal)) => {
+                let newer = self.refused(core, now, ctx, node, refusal, epoch.unwrap_or(0));
+                return newer.map(Effect::NeedView);
+            }
+            Err(failure) => self.unanswered(core, now, ctx, node, failure),
+            Ok(_) => {}
+        }
+        None
+    }
+
+    /// Returns the epoch of the view to fetch, if a newer one is needed and not yet requested.
+    fn refused(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        ctx: &OpContext,
         node: NodeId,
         refusal: &Refusal,
         epoch: u64,
@@ -179,13 +343,13 @@ impl Replicas {
         if refusal.kind == RefusalKind::Overloaded {
             core.hedging.record_overload(now.mono_ms);
         }
-        let newer = epoch > start.view.ordinal();
+        let newer = epoch > ctx.view.ordinal();
         let verdict = match evaluate_refusal(refusal) {
             // Refreshing cannot help unless the node has a newer view.
             Verdict::Refresh if !newer => Verdict::Lost,
             verdict => verdict,
         };
-        self.failed(core, now, start, node, verdict, true);
+        self.failed(core, now, ctx, node, verdict, true);
         let wanted = verdict == Verdict::Refresh && epoch > self.wanted_epoch;
         wanted.then(|| {
             self.wanted_epoch = epoch;
@@ -193,12 +357,11 @@ impl Replicas {
         })
     }
 
-    /// Handles a send failure.
-    pub fn unanswered(
+    fn unanswered(
         &mut self,
         core: &mut Core,
         now: Now,
-        start: &OpContext,
+        ctx: &OpContext,
         node: NodeId,
         failure: &SendFailure,
     ) {
@@ -216,7 +379,7 @@ impl Replicas {
         }
         // An unsent message loads no node, and reconnects have their own limits.
         let was_sent = !matches!(failure, SendFailure::NotSent(_));
-        self.failed(core, now, start, node, evaluate_failure(failure), was_sent);
+        self.failed(core, now, ctx, node, evaluate_failure(failure), was_sent);
     }
 
     /// Gives up on a replica.
@@ -317,7 +480,7 @@ impl Replicas {
         &mut self,
         core: &mut Core,
         now: Now,
-        start: &OpContext,
+        ctx: &OpContext,
         node: NodeId,
         verdict: Verdict,
         was_sent: bool,
@@ -340,11 +503,14 @@ impl Replicas {
         replica.state = match after {
             Some(after) if has_tries && (!is_retry || core.retries.spend()) => {
                 ReplicaState::Waiting {
-                    until_ms: now.mono_ms + backoff_ms(&start.op, replica.tries, after),
+                    until_ms: now.mono_ms + backoff_ms(&ctx.op, replica.tries, after),
                 }
             }
             Some(_) | None => ReplicaState::Lost,
         };
+        if self.is_complete {
+            self.complete();
+        }
         self.abandon_blocked_recovery();
         self.abandon_after_refusals(core);
     }
@@ -400,6 +566,11 @@ impl Replicas {
         self.list.iter()
     }
 
+    /// Their nodes.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {
+        self.list.iter().map(|replica| replica.node)
+    }
+
     fn get_mut(&mut self, node: NodeId) -> Option<&mut Replica> {
         self.list.iter_mut().find(|replica| replica.node == node)
     }
@@ -433,120 +604,9 @@ impl Replicas {
             .any(|replica| matches!(replica.state, ReplicaState::Waiting { .. }))
     }
 
-    /// The time of the earliest retry.
-    pub fn next_wake_ms(&self) -> Option<u64> {
-        let until = |replica: &Replica| match replica.state {
-            ReplicaState::Waiting { until_ms } => Some(until_ms),
-            ReplicaState::Idle
-            | ReplicaState::InFlight { .. }
-            | ReplicaState::Done
-            | ReplicaState::Lost => None,
-        };
-        self.list.iter().filter_map(until).min()
-    }
-
-    /// Allows transfer time for a reply that has started to arrive. The allowance is at most half
-    /// the timeout, which leaves time to ask another replica.
-    pub fn arrives(&mut self, now: Now, start: &OpContext, from: (NodeId, Attempt), bytes: usize) {
-        let (node, attempt) = from;
-        if self.expects(node, attempt)
-            && let Some(replica) = self.get_mut(node)
-            && let ReplicaState::InFlight { since_ms, .. } = &mut replica.state
-        {
-            *since_ms = now.mono_ms + travel_ms(bytes).min(start.timeout_ms / 2);
-        }
-    }
-
-    /// How long a read waits before it suspects that a replica is down.
-    pub fn suspect_after_ms(&self) -> u64 {
-        self.suspect_after_ms.max(SLOW_MS)
-    }
-
-    /// Sets the time until suspicion for the farthest replica in flight, and returns it.
-    pub fn set_suspect_after(&mut self, core: &Core, start: &OpContext) -> u64 {
-        self.suspect_after_ms = suspect_after_ms(core, start, self.farthest(core));
-        self.suspect_after_ms
-    }
-
-    /// The greatest [`Core::distance`] of any replica in flight.
-    pub fn farthest(&self, core: &Core) -> u8 {
-        let asked = self.outstanding().map(|(node, _)| core.distance(node));
-        asked.max().unwrap_or(0)
-    }
-
-    /// Marks replicas that have been silent for `after_ms` as slow and overdue. Returns those newly
-    /// overdue.
-    pub fn mark_slow(&mut self, now_ms: u64, after_ms: u64) -> SmallVec<[NodeId; 3]> {
-        let after_ms = self.patience_ms(after_ms);
-        let mut newly = SmallVec::new();
-        for replica in &mut self.list {
-            if let ReplicaState::InFlight {
-                since_ms,
-                slow,
-                overdue,
-                ..
-            } = &mut replica.state
-                && !*overdue
-                && *since_ms + after_ms <= now_ms
-            {
-                *slow = true;
-                *overdue = true;
-                newly.push(replica.node);
-            }
-        }
-        newly
-    }
-
-    /// Marks replicas as slow if their send time satisfies `is_late`.
-    pub fn mark_slow_if(&mut self, is_late: impl Fn(u64) -> bool) {
-        for replica in &mut self.list {
-            if let ReplicaState::InFlight { since_ms, slow, .. } = &mut replica.state {
-                *slow |= is_late(*since_ms);
-            }
-        }
-    }
-
-    /// The earliest time at which a replica becomes overdue.
-    pub fn next_slow_ms(&self, after_ms: u64) -> Option<u64> {
-        let after_ms = self.patience_ms(after_ms);
-        let at = |replica: &Replica| match replica.state {
-            ReplicaState::InFlight {
-                since_ms,
-                overdue: false,
-                ..
-            } => Some(since_ms + after_ms),
-            ReplicaState::InFlight { overdue: true, .. }
-            | ReplicaState::Idle
-            | ReplicaState::Waiting { .. }
-            | ReplicaState::Done
-            | ReplicaState::Lost => None,
-        };
-        self.list.iter().filter_map(at).min()
-    }
-
-    fn patience_ms(&self, usual_ms: u64) -> u64 {
-        if self.is_hurried {
-            usual_ms.min(REFUSED_WAIT_MS)
-        } else {
-            usual_ms
-        }
-    }
-
-    /// The send time of the oldest request in flight that is not marked slow.
-    pub fn first_sent_ms(&self) -> Option<u64> {
-        let at = |replica: &Replica| match replica.state {
-            ReplicaState::InFlight {
-                since_ms,
-                slow: false,
-                ..
-            } => Some(since_ms),
-            ReplicaState::InFlight { slow: true, .. }
-            | ReplicaState::Idle
-            | ReplicaState::Waiting { .. }
-            | ReplicaState::Done
-            | ReplicaState::Lost => None,
-        };
-        self.list.iter().filter_map(at).min()
+    /// Whether no request is in flight or awaits a retry.
+    pub fn is_stuck(&self) -> bool {
+        !self.any_in_flight() && !self.any_waiting()
     }
 
     /// The messages in flight.
@@ -558,178 +618,5 @@ impl Replicas {
             | ReplicaState::Done
             | ReplicaState::Lost => None,
         })
-    }
-
-    /// The replicas whose retry is due.
-    pub fn due(&self, now_ms: u64) -> SmallVec<[NodeId; 3]> {
-        let due = |replica: &&Replica| match replica.state {
-            ReplicaState::Waiting { until_ms } => until_ms <= now_ms,
-            ReplicaState::Idle
-            | ReplicaState::InFlight { .. }
-            | ReplicaState::Done
-            | ReplicaState::Lost => false,
-        };
-        self.list
-            .iter()
-            .filter(due)
-            .map(|replica| replica.node)
-            .collect()
-    }
-}
-
-/// How long to wait for a replica at this [`Core::distance`], capped to leave time to ask others.
-pub(super) fn suspect_after_ms(core: &Core, start: &OpContext, distance: u8) -> u64 {
-    let suspect_after_ms = core.hedging.suspect_after_ms(distance, SLOW_MS);
-    suspect_after_ms.min(SLOW_MS.max(start.timeout_ms / 2))
-}
-
-/// The transfer time to allow for this many bytes.
-pub(super) fn travel_ms(bytes: usize) -> u64 {
-    (bytes / BYTES_PER_MS) as u64
-}
-
-/// How to handle a replica that refused or failed a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    /// Retry, after the node's requested delay in milliseconds if there is one.
-    Again(Option<u32>),
-    /// A new replica is getting ready: retry until the deadline, after this many milliseconds or
-    /// more.
-    Await(u32),
-    /// Get a newer view, then start over.
-    Refresh,
-    /// Do not retry.
-    Lost,
-}
-
-#[deny(clippy::wildcard_enum_match_arm)]
-fn evaluate_refusal(refusal: &Refusal) -> Verdict {
-    match refusal.kind {
-        RefusalKind::StaleEpoch | RefusalKind::NotReplica | RefusalKind::UnknownBucket => {
-            Verdict::Refresh
-        }
-        // The server will catch up, drain or restart.
-        RefusalKind::Behind => refusal
-            .retry_after_ms
-            .map_or(Verdict::Again(None), Verdict::Await),
-        RefusalKind::Overloaded | RefusalKind::Stopping => Verdict::Again(refusal.retry_after_ms),
-        // It expired in a queue. Retry if any time is left.
-        RefusalKind::TooLate => Verdict::Again(None),
-        // The same message would be refused again.
-        RefusalKind::SkewedClock
-        | RefusalKind::Conflict
-        | RefusalKind::WrongMode
-        | RefusalKind::TooLarge
-        | RefusalKind::BadChecksum
-        | RefusalKind::Corrupt
-        | RefusalKind::Contradiction
-        | RefusalKind::Closed
-        | RefusalKind::Full
-        | RefusalKind::Forbidden
-        | RefusalKind::Quota
-        | RefusalKind::Unreachable
-        | RefusalKind::Unsupported
-        | RefusalKind::Other => Verdict::Lost,
-    }
-}
-
-/// Whether a refusal is temporary.
-#[deny(clippy::wildcard_enum_match_arm)]
-fn is_transient(kind: RefusalKind) -> bool {
-    match kind {
-        RefusalKind::Behind
-        | RefusalKind::Corrupt
-        | RefusalKind::Overloaded
-        | RefusalKind::Full
-        | RefusalKind::TooLate
-        | RefusalKind::Unreachable
-        | RefusalKind::Stopping => true,
-        RefusalKind::StaleEpoch
-        | RefusalKind::NotReplica
-        | RefusalKind::UnknownBucket
-        | RefusalKind::WrongMode
-        | RefusalKind::SkewedClock
-        | RefusalKind::TooLarge
-        | RefusalKind::BadChecksum
-        | RefusalKind::Conflict
-        | RefusalKind::Contradiction
-        | RefusalKind::Closed
-        | RefusalKind::Unsupported
-        | RefusalKind::Forbidden
-        | RefusalKind::Quota
-        | RefusalKind::Other => false,
-    }
-}
-
-/// Whether a failure means that the node is unreachable or overloaded.
-fn is_unavailable(failure: &SendFailure) -> bool {
-    match failure {
-        SendFailure::NotSent(_) | SendFailure::Unanswered(_) => true,
-        // The node's certificate may have expired, which makes it unreachable for this client.
-        SendFailure::Rejected(error, _) => {
-            error.is_retryable() || error.kind() == ErrorKind::Unauthorized
-        }
-    }
-}
-
-fn evaluate_failure(failure: &SendFailure) -> Verdict {
-    match failure {
-        SendFailure::NotSent(_) | SendFailure::Unanswered(_) => Verdict::Again(None),
-        SendFailure::Rejected(error, after) if error.is_retryable() => Verdict::Again(*after),
-        SendFailure::Rejected(..) => Verdict::Lost,
-    }
-}
-
-/// The public error that a refusal becomes when it decides an operation.
-fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
-    let kind = match refusal.kind {
-        RefusalKind::UnknownBucket | RefusalKind::WrongMode | RefusalKind::TooLarge => {
-            ErrorKind::InvalidInput
-        }
-        RefusalKind::Conflict => ErrorKind::Conflict,
-        RefusalKind::Overloaded | RefusalKind::Full | RefusalKind::Quota => ErrorKind::Overloaded,
-        RefusalKind::TooLate => ErrorKind::Timeout,
-        RefusalKind::StaleEpoch
-        | RefusalKind::Behind
-        | RefusalKind::NotReplica
-        | RefusalKind::SkewedClock
-        | RefusalKind::Corrupt
-        | RefusalKind::Unreachable
-        | RefusalKind::Stopping => ErrorKind::Unavailable,
-        RefusalKind::Forbidden => ErrorKind::Unauthorized,
-        RefusalKind::BadChecksum
-        | RefusalKind::Contradiction
-        | RefusalKind::Closed
-        | RefusalKind::Unsupported
-        | RefusalKind::Other => ErrorKind::Internal,
-    };
-    let reason = match refusal.kind {
-        RefusalKind::Quota => Some(Reason::Quota),
-        RefusalKind::Full => Some(Reason::NodeFull),
-        RefusalKind::Forbidden => Some(Reason::OutOfScope),
-        RefusalKind::UnknownBucket => Some(Reason::NoBucket),
-        RefusalKind::WrongMode => Some(Reason::WrongMode),
-        _ => None,
-    };
-    let why = if kind == ErrorKind::Unauthorized {
-        format!("{}; refused by node {node}", refusal.message)
-    } else {
-        format!("node {node}: {}", refusal.message)
-    };
-    Error::new(kind, why).with_reason(reason)
-}
-
-/// The public error that a failure becomes when it decides an operation.
-pub(super) fn failure_error(node: NodeId, failure: &SendFailure) -> Error {
-    match failure {
-        SendFailure::NotSent(why) => Error::new(
-            ErrorKind::Unavailable,
-            format!("node {node} is unreachable: {why}"),
-        ),
-        SendFailure::Unanswered(why) => Error::new(
-            ErrorKind::Unavailable,
-            format!("node {node} did not respond: {why}"),
-        ),
-        SendFailure::Rejected(error, _) => error.clone(),
     }
 }

@@ -6,7 +6,7 @@ use super::ByNode;
 use super::policy::admission::Class;
 use super::policy::batch_backoff::BatchBackoff;
 use super::policy::hedge::Hedging;
-use super::policy::replicas::Peers;
+use super::policy::peers::Peers;
 use super::policy::retry::{RetryBudget, mix};
 use super::policy::throttle::WHOLE;
 use super::strong::proposer::Proposer;
@@ -106,7 +106,7 @@ pub struct Heard {
 /// Event counters for the client's statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Hedged reads.
+    /// Hedged reads and prepares.
     pub hedges: u64,
     /// Probes of replicas that reads do not otherwise ask.
     pub trials: u64,
@@ -136,7 +136,7 @@ pub struct Core {
     pub peers: Peers,
     /// The retry budget.
     pub retries: RetryBudget,
-    /// The hedging delays and budget.
+    /// The hedging budget.
     pub hedging: Hedging,
     /// Buckets whose batched gets currently send one message per key.
     pub batch_backoff: BatchBackoff,
@@ -149,7 +149,7 @@ pub struct Core {
     /// Read repair chance: one in this many reads at `one` checks the other replicas; 0: none.
     pub check_one_in: u32,
     /// Whether reads occasionally probe replicas that they do not otherwise ask.
-    pub tries_others: bool,
+    pub sends_probes: bool,
     /// This many consecutive operations break ties between replicas the same way, so that
     /// concurrent ones can share a request.
     pub in_a_row: u64,
@@ -199,7 +199,7 @@ impl Core {
             hot_keys: HotKeys::default(),
             counts: Counts::default(),
             check_one_in: CHECK_ONE_IN,
-            tries_others: true,
+            sends_probes: true,
             in_a_row: 1,
             #[cfg(feature = "faults")]
             fault: None,
@@ -269,9 +269,6 @@ impl Core {
         if let Some(side) = heard.compared {
             self.peers.record_time(side, node, now.mono_ms, took_us);
         }
-        if heard.compared == Some(Side::Read) {
-            self.hedging.record_answer(self.distance(node), took_us);
-        }
         let sample = Sample {
             time_ms: heard.time_ms,
             took_ms: took_us.div_ceil(1_000),
@@ -307,11 +304,11 @@ impl Core {
             timeout_ms,
         } = call;
         check_key(&key)?;
-        let start = self.begin_in(now, side, bucket, level, timeout_ms)?;
+        let ctx = self.begin_in(now, side, bucket, level, timeout_ms)?;
         Ok(OpContext {
-            hash: start.view.hash(start.bucket().number, &key),
+            hash: ctx.view.hash(ctx.bucket().number, &key),
             key,
-            ..start
+            ..ctx
         })
     }
 
@@ -341,11 +338,11 @@ impl Core {
         level: Option<Level>,
         timeout_ms: u64,
     ) -> Result<OpContext> {
-        let start = self.begin_in(now, Side::Read, bucket, level, timeout_ms)?;
+        let ctx = self.begin_in(now, Side::Read, bucket, level, timeout_ms)?;
         for _ in 1..keys {
             self.count_operation(Side::Read);
         }
-        Ok(start)
+        Ok(ctx)
     }
 
     fn count_operation(&mut self, side: Side) {
@@ -418,15 +415,15 @@ impl Core {
     pub fn admit(
         &mut self,
         now: Now,
-        start: &OpContext,
+        ctx: &OpContext,
         class: Class,
         quorum: &Quorum,
         replicas: impl Iterator<Item = NodeId>,
     ) -> Result<()> {
-        if start.is_admitted {
+        if ctx.is_admitted {
             return Ok(());
         }
-        self.admit_by_draw(now.mono_ms, start, 0, class, quorum, replicas)
+        self.admit_by_draw(now.mono_ms, ctx, 0, class, quorum, replicas)
     }
 
     /// [Admits](Core::admit) a paced operation before it starts. Such an operation waits and asks
@@ -437,7 +434,7 @@ impl Core {
     pub fn admit_paced(
         &mut self,
         now_ms: u64,
-        start: &mut OpContext,
+        ctx: &mut OpContext,
         attempt: u32,
         class: Class,
     ) -> Result<()> {
@@ -446,29 +443,29 @@ impl Core {
                 Class::Read => Side::Read,
                 Class::Write | Class::Large | Class::Queue => Side::Write,
             };
-            let replicas = start.replicas();
+            let replicas = ctx.replicas();
             // The operation itself reports a level that cannot be met.
-            if let Ok(quorum) = start.quorum(side, &replicas) {
-                self.admit_by_draw(now_ms, start, attempt, class, &quorum, replicas.all())?;
+            if let Ok(quorum) = ctx.quorum(side, &replicas) {
+                self.admit_by_draw(now_ms, ctx, attempt, class, &quorum, replicas.all())?;
             }
         }
-        start.is_admitted = true;
+        ctx.is_admitted = true;
         Ok(())
     }
 
     fn admit_by_draw(
         &mut self,
         now_ms: u64,
-        start: &OpContext,
+        ctx: &OpContext,
         attempt: u32,
         class: Class,
         quorum: &Quorum,
         replicas: impl Iterator<Item = NodeId>,
     ) -> Result<()> {
-        let draw = mix(&start.op, 3 + attempt) % WHOLE;
-        let timeout_ms = start.timeout_ms;
+        let draw = mix(&ctx.op, 3 + attempt) % WHOLE;
+        let timeout_ms = ctx.timeout_ms;
         let peers = &mut self.peers;
-        let bucket = start.bucket().number;
+        let bucket = ctx.bucket().number;
         let busy =
             replicas.filter(|node| peers.is_busy(*node, class, bucket, timeout_ms, draw, now_ms));
         let busy: Nodes = busy.collect();
@@ -490,11 +487,11 @@ impl Core {
 
     /// A timestamp above `seen`, the session's version of the key. That version may come from a
     /// process whose clock was ahead.
-    pub fn next_stamp_after(&mut self, start: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
+    pub fn next_stamp_after(&mut self, ctx: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
         if let Some(Known::Version(version)) = seen {
-            self.clock.observe(start.hash, version.stamp, now);
+            self.clock.observe(ctx.hash, version.stamp, now);
         }
-        self.clock.next_stamp(start.hash, start.op.sequence, now)
+        self.clock.next_stamp(ctx.hash, ctx.op.sequence, now)
     }
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
@@ -535,22 +532,13 @@ impl Core {
         enough.or(times.max()).unwrap_or(0)
     }
 
-    /// Sorts replicas for a read, best first.
+    /// Sorts replicas by their latency on this side, best first.
     ///
     /// In a joint configuration, replicas in both sets come first among those that are equally
     /// reachable and equally local. They count in both quorums and have the data, whereas an
     /// incoming replica may need read repair. A much slower replica loses this preference, because
     /// the repair costs only one more round trip.
-    pub fn rank(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
-        self.rank_for(Side::Read, op, quorum, replicas, now);
-    }
-
-    /// As [`Core::rank`], for a write.
-    pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
-        self.rank_for(Side::Write, op, quorum, replicas, now);
-    }
-
-    fn rank_for(&self, side: Side, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
+    pub fn rank(&self, side: Side, op: &OpId, quorum: &Quorum, replicas: &mut Nodes, now: Now) {
         let distance = |node| self.distance(node);
         let turn = OpId {
             sequence: op.sequence / self.in_a_row,
@@ -574,20 +562,22 @@ impl Core {
         }
     }
 
-    /// A replica that the read does not ask and that is due for a probe. Replicas farther than
-    /// those asked are skipped, because their latency cannot change the ranking.
-    pub fn take_try(
+    /// A replica that the read does not ask and that is due for a probe. Other regions are skipped
+    /// unless the read needs one, because their latency cannot change the ranking.
+    pub fn take_probe(
         &mut self,
         replicas: impl Iterator<Item = NodeId>,
         is_asked: impl Fn(NodeId) -> bool,
         now: Now,
     ) -> Option<NodeId> {
+        if !self.sends_probes {
+            return None;
+        }
         let (asked, mut others): (Nodes, Nodes) = replicas.partition(|node| is_asked(*node));
         let farthest = asked.iter().map(|node| self.distance(*node)).max();
-        others.retain(|node| self.distance(*node) <= farthest.unwrap_or(0));
+        others.retain(|node| self.distance(*node) <= farthest.unwrap_or(0).max(1));
         let mut others = others.into_iter();
-        let found = others.find(|node| self.peers.take_try(*node, now.mono_ms));
-        let found = found.filter(|_| self.tries_others);
+        let found = others.find(|node| self.peers.take_probe(*node, now.mono_ms));
         self.counts.trials += u64::from(found.is_some());
         found
     }

@@ -19,7 +19,7 @@
 //! - [`watch`]: when watched keys are read, and which states are yielded
 //! - [`batch`]: many operations that share their messages
 //! - [`sequence`]: an operation in two phases
-//! - [`attempts`]: the state of each replica during an operation
+//! - [`attempts`]: which replicas an operation asks, and how long it waits
 //! - [`policy`]: replica selection, hedging, retries and overload control
 //! - `error`, `op_id`: the public error type and write id; `testing`: test fixtures
 //! - `faults`: deliberate bugs for tests

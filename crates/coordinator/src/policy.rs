@@ -1,7 +1,7 @@
 //! Self-contained client policies. Each is a small piece of state with functions over it.
 //!
-//! - [`replicas`]: the order in which replicas are tried
-//! - [`hedge`]: when to send a hedged read
+//! - [`peers`]: the latency and state of each node, which rank the replicas
+//! - [`hedge`]: the hedging budget
 //! - [`retry`]: the retry budget and backoff
 //! - [`admission`], [`throttle`]: load shedding when nodes are overloaded
 //! - [`breaker`]: failing fast while nodes are down
@@ -17,9 +17,9 @@ pub mod batch_backoff;
 pub mod breaker;
 pub mod hedge;
 pub mod pacing;
+pub mod peers;
 pub mod reconnect;
 pub mod refounding;
-pub mod replicas;
 pub mod retry;
 pub mod throttle;
 pub mod unknown_buckets;

@@ -27,7 +27,7 @@ pub mod pull;
 mod recovery;
 pub mod replies;
 
-use super::attempts::{ReplicaState, Replicas};
+use super::attempts::{FallbackList, Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::policy::admission::Class;
 use super::{Attempt, Coordinator, Effect, Effects, Response};
@@ -45,10 +45,6 @@ use bytes::Bytes;
 pub use lww::LwwReplies;
 use replies::{Replies, ReplyContext};
 use std::sync::Arc;
-
-/// After this long without a reply, a replica may be down, and another is asked regardless of the
-/// hedging budget. Distant replicas get longer.
-pub const SLOW_MS: u64 = 100;
 
 /// The result of a successful read in an `lww` bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,23 +73,20 @@ pub type ReadOperation = Reading<LwwReplies>;
 /// The coordinator of one get or exists, generic over the [`Replies`] of the bucket's mode.
 #[derive(Debug)]
 pub struct Reading<S> {
-    start: OpContext,
+    ctx: OpContext,
     head_only: bool,
     phase: Phase,
     /// The key's replicas, including incoming ones during a rebalance.
     owned: Nodes,
     /// Replicas, and at level `available` fallbacks, in the order to ask them.
     order: Nodes,
-    /// The number of fallbacks requested from the view. Getting fewer means that there are no more.
-    fallbacks_wanted: usize,
+    fallback_list: FallbackList,
     quorum: Quorum,
     /// The state of each node in the current phase.
     replicas: Replicas,
     seen: S,
     /// Nodes that were asked for the whole record.
     asked_whole: Nodes,
-    /// Nodes from which the newest record can be fetched.
-    sources: Vec<NodeId>,
     /// Nodes that are excluded after a corrupt reply or a failed fetch or pull.
     barred: Vec<NodeId>,
     /// Set once the replies have disagreed.
@@ -104,10 +97,6 @@ pub struct Reading<S> {
     included: Option<NodeId>,
     /// The quorum's replies were older than `floor`, so all replicas are asked.
     widened: bool,
-    /// The hedging delay; `None`: no hedging.
-    hedge_after_ms: Option<u64>,
-    /// A latency probe, which the read does not wait for.
-    probe: Option<(NodeId, Attempt)>,
     /// See [`Reading::without_false_misses`].
     may_miss: bool,
     completed: bool,
@@ -131,30 +120,27 @@ impl<S: Replies> Reading<S> {
     ///
     /// # Errors
     /// `InvalidInput` if the level needs more replicas than exist, or the bucket has another mode.
-    pub fn new(start: OpContext, head_only: bool) -> Result<Self> {
-        start.expect(S::MODE, "this read")?;
-        let replicas = start.replicas();
-        let quorum = start.quorum(Side::Read, &replicas)?;
+    pub fn new(ctx: OpContext, head_only: bool) -> Result<Self> {
+        ctx.expect(S::MODE, "this read")?;
+        let replicas = ctx.replicas();
+        let quorum = ctx.quorum(Side::Read, &replicas)?;
         let owned: Nodes = replicas.all().collect();
         Ok(Self {
-            order: owned.clone(),
-            fallbacks_wanted: 0,
-            replicas: Replicas::new(replicas.all()),
+            order: Nodes::new(),
+            fallback_list: FallbackList::default(),
+            replicas: Replicas::default(),
             owned,
             quorum,
-            start,
+            ctx,
             head_only,
             phase: Phase::Ask,
             seen: S::default(),
             asked_whole: Nodes::new(),
-            sources: Vec::new(),
             barred: Vec::new(),
             repair: None,
             floor: None,
             included: None,
             widened: false,
-            hedge_after_ms: None,
-            probe: None,
             may_miss: true,
             completed: false,
         })
@@ -175,6 +161,16 @@ impl<S: Replies> Reading<S> {
         self
     }
 
+    /// Starts a phase with these nodes, in this order.
+    fn begin(&mut self, core: &Core, now: Now, phase: Phase, nodes: Nodes) {
+        self.phase = phase;
+        let plan = match phase {
+            Phase::Repair => Plan::REPAIR,
+            Phase::Ask | Phase::Fetch | Phase::Over => Plan::READ,
+        };
+        self.replicas.begin(core, now, &self.ctx, plan, nodes);
+    }
+
     /// Handles a reply that is not a refusal.
     fn take(&mut self, core: &Core, now: Now, node: NodeId, answer: Answer) {
         match (self.phase, answer) {
@@ -188,16 +184,16 @@ impl<S: Replies> Reading<S> {
                 let context = ReplyContext {
                     core,
                     now,
-                    start: &self.start,
-                    whole: self.asked_whole.contains(&node) && self.start.read_bytes_max.is_none(),
+                    ctx: &self.ctx,
+                    whole: self.asked_whole.contains(&node) && self.ctx.read_bytes_max.is_none(),
                     fetched: self.phase == Phase::Fetch,
                 };
                 if let Err(why) = self.seen.take(context, node, answer) {
-                    return self.lose(node, why);
+                    return self.lose(core, now, node, why);
                 }
                 self.replicas.set(node, ReplicaState::Done);
                 if self.phase == Phase::Fetch {
-                    self.ask_again();
+                    self.ask_again(core, now);
                 }
             }
             (Phase::Repair | Phase::Over, other) => {
@@ -213,34 +209,33 @@ impl<S: Replies> Reading<S> {
     }
 
     /// Excludes a replica after a corrupt or unexpected reply.
-    fn lose(&mut self, node: NodeId, why: String) {
+    fn lose(&mut self, core: &Core, now: Now, node: NodeId, why: String) {
         let error = Error::new(ErrorKind::Unavailable, why);
         self.replicas.lose(node, error);
-        self.bar(node);
+        self.bar(core, now, node);
     }
 
     /// Handles a failed request. A replica whose fetch has finally failed is excluded.
-    fn failed(&mut self, node: NodeId) {
+    fn failed(&mut self, core: &Core, now: Now, node: NodeId) {
         if self.phase == Phase::Fetch && self.replicas.is(node, |state| state == ReplicaState::Lost)
         {
-            self.bar(node);
+            self.bar(core, now, node);
         }
     }
 
     /// Discards a replica's reply, and does not ask it again.
-    fn bar(&mut self, node: NodeId) {
+    fn bar(&mut self, core: &Core, now: Now, node: NodeId) {
         self.barred.push(node);
         self.seen.forget(node);
         if self.phase == Phase::Fetch {
-            self.ask_again();
+            self.ask_again(core, now);
         }
     }
 
     /// Returns to the ask phase after a fetch, keeping the replies. The fetch may have returned
     /// another record or none, so more replicas may be needed.
-    fn ask_again(&mut self) {
-        self.phase = Phase::Ask;
-        self.replicas.restart(self.order.iter().copied());
+    fn ask_again(&mut self, core: &Core, now: Now) {
+        self.begin(core, now, Phase::Ask, self.order.clone());
         for node in &self.order {
             let state = match (self.seen.has(*node), self.barred.contains(node)) {
                 (true, _) => ReplicaState::Done,
@@ -273,8 +268,8 @@ impl<S: Replies> Reading<S> {
                 }
                 Phase::Repair if self.completed && !self.is_repairing() => self.phase = Phase::Over,
                 Phase::Ask | Phase::Fetch | Phase::Repair => {
-                    self.extend_fallbacks(core);
-                    self.send_more(now, effects);
+                    self.extend_fallbacks(core, now);
+                    self.send_wanted(now, effects);
                     // A background check proceeds with the replies that it has.
                     let checked = self.completed && self.phase == Phase::Ask;
                     if !(checked && self.is_stuck()) {
@@ -294,7 +289,7 @@ impl<S: Replies> Reading<S> {
                 Phase::Fetch => "no replica returned the newest value",
                 Phase::Repair | Phase::Over => "too few replicas acknowledged the read repair",
             });
-            self.fail(self.start.advise(error), effects);
+            self.fail(self.ctx.advise(error), effects);
         }
     }
 
@@ -309,24 +304,24 @@ impl<S: Replies> Reading<S> {
         let shown = self.completed || self.head_only || !live;
         if !record && !over && (repairs || !shown) {
             self.cancel_questions(effects);
-            self.phase = Phase::Fetch;
-            self.sources = self.seen.sources().into_vec();
-            self.replicas.restart(self.sources.iter().copied());
-            return;
+            let sources = self.seen.sources();
+            let mut ranked = self.order.clone();
+            ranked.retain(|node| sources.contains(node));
+            return self.begin(core, now, Phase::Fetch, ranked);
         }
         self.cancel_questions(effects);
         if self.is_available() || !repairs {
             let sampled = !self.completed
-                && self.start.level == Level::One
-                && core.samples(&self.start.op)
+                && self.ctx.level == Level::One
+                && core.samples(&self.ctx.op)
                 && !fault!(core, RepairOff);
             self.complete(core, now, effects);
             if sampled {
-                return self.begin_check();
+                return self.begin_check(core, now);
             }
         }
         if repairs {
-            self.begin_repair(core, holders)
+            self.begin_repair(core, now, holders)
         } else {
             self.phase = Phase::Over;
         }
@@ -345,9 +340,9 @@ impl<S: Replies> Reading<S> {
 
     /// A read at level `one` has returned; now check that the other replicas agree. Regions that
     /// writes are forwarded to are left out, because they always lag.
-    fn begin_check(&mut self) {
-        let local = self.start.local_replicas();
-        let replicas = local.unwrap_or_else(|| self.start.replicas());
+    fn begin_check(&mut self, core: &Core, now: Now) {
+        let local = self.ctx.local_replicas();
+        let replicas = local.unwrap_or_else(|| self.ctx.replicas());
         let all = Quorum::of(Level::All, Side::Read, &replicas, None);
         let (Ok(all), true) = (all, replicas.count() > 1) else {
             self.phase = Phase::Over;
@@ -355,20 +350,18 @@ impl<S: Replies> Reading<S> {
         };
         self.quorum = all;
         self.head_only = true;
-        self.replicas.restart(replicas.all());
+        self.begin(core, now, Phase::Ask, replicas.all().collect());
         for node in self.seen.nodes() {
             self.replicas.set(node, ReplicaState::Done);
         }
-        self.phase = Phase::Ask;
     }
 
     /// Writes the newest record to every stale replica, and to as many others as the repair quorum
     /// needs.
-    fn begin_repair(&mut self, core: &Core, holders: Nodes) {
-        self.phase = Phase::Repair;
-        let mut hold = hold(&self.start, &self.quorum);
+    fn begin_repair(&mut self, core: &Core, now: Now, holders: Nodes) {
+        let mut hold = hold(&self.ctx, &self.quorum);
         if fault!(core, RepairOfWrites)
-            && let Ok(written) = self.start.quorum(Side::Write, &self.start.replicas())
+            && let Ok(written) = self.ctx.quorum(Side::Write, &self.ctx.replicas())
         {
             hold = written;
         }
@@ -379,12 +372,12 @@ impl<S: Replies> Reading<S> {
         let unseen = unseen
             .filter(|node| owned(node) && !self.seen.has(*node) && !self.barred.contains(node));
         self.order = stale.iter().copied().chain(unseen).collect();
-        self.replicas.restart(self.order.iter().copied());
+        self.begin(core, now, Phase::Repair, self.order.clone());
         self.repair = Some(Box::new(Repair {
             holders,
             stale,
             hold,
-            pulls: core.is_read_only(self.start.bucket().number),
+            pulls: core.is_read_only(self.ctx.bucket().number),
         }));
     }
 
@@ -403,42 +396,39 @@ impl<S: Replies> Reading<S> {
 
     /// Discards all replies, and asks the replicas that are not excluded again.
     fn start_over(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        self.phase = Phase::Ask;
         self.seen = S::default();
         if let Some(floor) = &self.floor {
             self.seen.must_show(floor);
         }
         self.widened = false;
         self.asked_whole.clear();
-        self.sources.clear();
         self.repair = None;
-        self.fallbacks_wanted = 0;
-        self.owned = self.start.replicas().all().collect();
-        self.order = self.owned.clone();
-        self.replicas.restart(self.owned.iter().copied());
-        for node in &self.barred {
-            self.replicas.set(*node, ReplicaState::Lost);
-        }
+        self.fallback_list = FallbackList::default();
+        self.owned = self.ctx.replicas().all().collect();
         self.ask_first(core, now, effects);
     }
 
     fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
-        if let Some(included) = self.included {
-            self.order.sort_by_key(|node| *node != included);
+        self.begin(core, now, Phase::Ask, self.owned.clone());
+        self.replicas.rank(core, now, &self.ctx, &self.quorum);
+        self.replicas.prefer(self.included);
+        self.order = self.replicas.nodes().collect();
+        for node in &self.barred {
+            self.replicas.set(*node, ReplicaState::Lost);
         }
-        self.send_more(now, effects);
-        self.learn_delay(core);
-        self.send_probe(core, now, effects);
+        self.send_wanted(now, effects);
+        if let Some((node, attempt)) = self.replicas.probe(core, now) {
+            let read = Read {
+                head_only: true,
+                ..Read::new(self.ctx.bucket().number, self.ctx.key.clone())
+            };
+            self.push(node, attempt, Operation::Read(read), now, effects);
+        }
     }
 
-    /// Sends as many messages as the phase still needs, each to a node not asked before.
-    fn send_more(&mut self, now: Now, effects: &mut Effects<S::Done>) {
-        for node in self.order.clone() {
-            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
-            if idle && self.wants(node) {
-                self.send(node, now, effects);
-            }
+    fn send_wanted(&mut self, now: Now, effects: &mut Effects<S::Done>) {
+        while let Some(node) = self.replicas.next(|node| self.wants(node)) {
+            self.send(node, now, effects);
         }
     }
 
@@ -459,24 +449,8 @@ impl<S: Replies> Reading<S> {
         now: Now,
         effects: &mut Effects<S::Done>,
     ) {
-        let send = self.start.send(node, attempt, now, operation);
+        let send = self.ctx.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
-    }
-
-    /// Probes a replica that reads do not otherwise ask. The read does not wait for the reply.
-    fn send_probe(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        let is_asked = |node| !self.replicas.is(node, |state| state == ReplicaState::Idle);
-        let Some(node) = core.take_try(self.owned.iter().copied(), is_asked, now) else {
-            return;
-        };
-        let attempt = self.replicas.name();
-        self.probe = Some((node, attempt));
-        let read = Read::new(self.start.bucket().number, self.start.key.clone());
-        let operation = Operation::Read(Read {
-            head_only: true,
-            ..read
-        });
-        self.push(node, attempt, operation, now, effects);
     }
 
     fn complete(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
@@ -484,7 +458,8 @@ impl<S: Replies> Reading<S> {
             return;
         }
         self.completed = true;
-        let done = self.seen.done(core, now, &self.start, !self.head_only);
+        self.replicas.complete();
+        let done = self.seen.done(core, now, &self.ctx, !self.head_only);
         effects.push(Effect::Complete(Ok(done)));
     }
 
@@ -495,7 +470,7 @@ impl<S: Replies> Reading<S> {
             TOO_FEW
         };
         let error = self.replicas.timeout(what);
-        self.fail(self.start.advise(error), effects);
+        self.fail(self.ctx.advise(error), effects);
     }
 
     fn fail(&mut self, error: Error, effects: &mut Effects<S::Done>) {
@@ -509,7 +484,7 @@ impl<S: Replies> Reading<S> {
 
     /// Whether the phase cannot finish, because no request is in flight or awaiting a retry.
     fn is_stuck(&self) -> bool {
-        self.phase != Phase::Over && !self.replicas.any_in_flight() && !self.replicas.any_waiting()
+        self.phase != Phase::Over && self.replicas.is_stuck()
     }
 }
 
@@ -520,25 +495,13 @@ impl<S: Replies> Coordinator for Reading<S> {
         if self.is_finished() {
             return None;
         }
-        // Slowness matters only while there is another node to ask, or a refusal to report.
-        let idle = self
+        let soonest = self
             .replicas
-            .iter()
-            .any(|replica| replica.state == ReplicaState::Idle);
-        let idle = idle || self.is_available() || self.replicas.recovering().next().is_some();
-        let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
-        let slow = slow.filter(|_| idle || self.replicas.has_refusal());
-        let hedge = self.next_hedge_ms().filter(|_| idle);
-        let soonest = [
-            slow,
-            hedge,
-            self.next_silent_ms(),
-            self.replicas.next_wake_ms(),
-        ]
-        .into_iter()
-        .flatten()
-        .min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+            .next_wake_ms()
+            .into_iter()
+            .chain(self.next_silent_ms())
+            .min();
+        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
@@ -549,7 +512,7 @@ impl<S: Replies> Coordinator for Reading<S> {
         let mut effects = Effects::new();
         if let Err(error) = core.admit(
             now,
-            &self.start,
+            &self.ctx,
             Class::Read,
             &self.quorum,
             self.owned.iter().copied(),
@@ -571,48 +534,39 @@ impl<S: Replies> Coordinator for Reading<S> {
     ) -> Effects<S::Done> {
         let (node, attempt) = from;
         let mut effects = Effects::new();
-        if self.probe == Some((node, attempt)) {
-            self.probe = None;
-            return effects;
-        }
         if !self.replicas.expects(node, attempt) {
             return effects;
         }
+        effects.extend(self.replicas.handle_failure(
+            core,
+            now,
+            &self.ctx,
+            (node, epoch),
+            &response,
+        ));
         match response {
-            Ok(Answer::Refused(refusal)) => {
-                let epoch = epoch.unwrap_or(0);
-                let newer = self
-                    .replicas
-                    .refused(core, now, &self.start, node, &refusal, epoch);
-                effects.extend(newer.map(Effect::NeedView));
-                self.failed(node);
-            }
+            Ok(Answer::Refused(_)) | Err(_) => self.failed(core, now, node),
             Ok(answer) if self.is_over_limit(core, now, node, &answer) => {
                 self.replicas.set(node, ReplicaState::Done);
                 self.fail(Error::over_read_limit(), &mut effects);
             }
             Ok(answer) => self.take(core, now, node, answer),
-            Err(failure) => {
-                self.replicas
-                    .unanswered(core, now, &self.start, node, &failure);
-                self.failed(node);
-            }
         }
         self.advance(core, now, &mut effects);
         effects
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.start, from, bytes);
+        self.replicas.arrives(now, &self.ctx, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<S::Done> {
         let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
+        let epoch = self.ctx.view.ordinal();
         if view.ordinal() <= epoch || self.is_finished() {
             return effects;
         }
-        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
             return effects;
         }
         if self.completed {
@@ -621,12 +575,12 @@ impl<S: Replies> Coordinator for Reading<S> {
             self.phase = Phase::Over;
             return effects;
         }
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
+        if !self.ctx.move_to(view, core.home()) {
+            self.fail(self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
-        let replicas = self.start.replicas();
-        match self.start.quorum(Side::Read, &replicas) {
+        let replicas = self.ctx.replicas();
+        match self.ctx.quorum(Side::Read, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
@@ -641,19 +595,11 @@ impl<S: Replies> Coordinator for Reading<S> {
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
         let mut effects = Effects::new();
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             self.expire(&mut effects);
             return effects;
         }
-        self.hedge(core, now);
-        let suspect_after_ms = self.replicas.set_suspect_after(core, &self.start);
-        for node in self.replicas.mark_slow(now.mono_ms, suspect_after_ms) {
-            core.record_failure(node);
-        }
-        for node in self.replicas.due(now.mono_ms) {
-            // Idle again: it is asked if it is still wanted.
-            self.replicas.set(node, ReplicaState::Idle);
-        }
+        self.replicas.handle_timer(core, now, &self.quorum);
         self.advance(core, now, &mut effects);
         effects
     }
@@ -664,7 +610,7 @@ impl<S: Replies> Coordinator for Reading<S> {
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         let expects = self.phase != Phase::Over && self.replicas.expects(node, attempt);
-        expects || self.probe == Some((node, attempt))
+        expects || self.replicas.is_probe(node, attempt)
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
@@ -684,8 +630,8 @@ const NOT_AS_MUCH_YET: &str = "no node returned the version that this session ha
 /// The quorum that must hold a read's result, so that it overlaps every later read at the same
 /// level. At `quorum` it is a majority, which also survives a rebalance. `one` and `available`
 /// promise nothing to later reads.
-fn hold(start: &OpContext, quorum: &Quorum) -> Quorum {
-    match start.level {
+fn hold(ctx: &OpContext, quorum: &Quorum) -> Quorum {
+    match ctx.level {
         Level::Quorum => quorum.clone(),
         Level::One | Level::Available => Quorum::none(),
         Level::All | Level::LocalQuorum | Level::EachQuorum | Level::Explicit { .. } => {

@@ -19,7 +19,7 @@
 
 pub mod part;
 
-use super::attempts::{ReplicaState, Replicas};
+use super::attempts::{Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::session::{Session, of_majority};
 use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
@@ -84,7 +84,7 @@ pub struct Scanned {
 /// The coordinator that reads one page.
 #[derive(Debug)]
 pub struct ScanOperation {
-    start: OpContext,
+    ctx: OpContext,
     limits: PageLimits,
     /// The cursor. The page starts after it.
     after: Bytes,
@@ -92,7 +92,6 @@ pub struct ScanOperation {
     prefix: Bytes,
     /// The first and last hash of the token range.
     token_range: (KeyHash, KeyHash),
-    order: Nodes,
     quorum: Quorum,
     replicas: Replicas,
     pages: Vec<(NodeId, Page)>,
@@ -107,13 +106,13 @@ pub struct ScanOperation {
 
 impl ScanOperation {
     /// Prepares to read the page after the cursor `after`. An empty cursor is the start of the
-    /// ring. The key hash in `start` is ignored.
+    /// ring. The key hash in `ctx` is ignored.
     ///
     /// # Errors
     /// `InvalidInput` if the cursor belongs to another bucket, or the level requires more replicas
     /// than exist. Nothing has been sent.
-    pub fn new(start: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
-        let number = start.bucket().number;
+    pub fn new(ctx: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
+        let number = ctx.bucket().number;
         if parse_storage_key(&after).is_some_and(|(_, bucket, _)| bucket != number) {
             let why = "the cursor belongs to another bucket or to a deleted one: use a cursor from \
                        a scan of this bucket";
@@ -121,7 +120,6 @@ impl ScanOperation {
         }
         let mut scan = Self {
             token_range: (KeyHash(0), KeyHash(0)),
-            order: Nodes::new(),
             quorum: Quorum::none(),
             replicas: Replicas::default(),
             pages: Vec::new(),
@@ -129,7 +127,7 @@ impl ScanOperation {
             must_show: Vec::new(),
             widened: false,
             completed: false,
-            start,
+            ctx,
             limits,
             after,
             prefix: Bytes::new(),
@@ -152,10 +150,10 @@ impl ScanOperation {
     /// # Errors
     /// As [`ScanOperation::new`].
     pub fn in_session(mut self, session: &Session) -> Result<Self> {
-        let replicas = self.start.replicas().count();
-        self.start.level = of_majority(self.start.level, replicas);
+        let replicas = self.ctx.replicas().count();
+        self.ctx.level = of_majority(self.ctx.level, replicas);
         self.locate_range()?;
-        let seen = session.seen(self.start.bucket().number, self.token_range);
+        let seen = session.seen(self.ctx.bucket().number, self.token_range);
         let unnamed = seen.filter(|(_, key, _)| key.is_none());
         let must_show = unnamed.filter_map(|(hash, _, known)| match known {
             Known::Version(version) => Some((hash, version.stamp)),
@@ -169,17 +167,16 @@ impl ScanOperation {
 
     /// Finds the cursor's token range and its replicas, and discards earlier responses.
     fn locate_range(&mut self) -> Result<()> {
-        let partitions = self.start.view.table.partitions;
+        let partitions = self.ctx.view.table.partitions;
         let from = position(&self.after);
         let (_, until) = KeyHash::token_range(from.partition(partitions), partitions);
         self.token_range = (from, until);
-        self.start.hash = from;
-        let replicas = self.start.replicas();
-        self.quorum = match self.start.bucket().mode {
-            Mode::Lww | Mode::Siblings => self.start.quorum(Side::Read, &replicas)?,
-            Mode::Strong => strong::quorum(&self.start)?,
+        self.ctx.hash = from;
+        let replicas = self.ctx.replicas();
+        self.quorum = match self.ctx.bucket().mode {
+            Mode::Lww | Mode::Siblings => self.ctx.quorum(Side::Read, &replicas)?,
+            Mode::Strong => strong::quorum(&self.ctx)?,
         };
-        self.order = replicas.all().collect();
         self.replicas.restart(replicas.all());
         self.pages.clear();
         self.asked_whole.clear();
@@ -187,21 +184,23 @@ impl ScanOperation {
         Ok(())
     }
 
-    fn send_more(&mut self, now: Now, effects: &mut Effects<ScanDone>) {
-        for node in self.order.clone() {
-            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
-            let wanted = self.widened || self.quorum.wants(node, |node| self.counts(node));
-            if !idle || !wanted {
-                continue;
-            }
+    fn wants(&self, node: NodeId) -> bool {
+        self.widened || self.quorum.wants(node, |node| self.replicas.counts(node))
+    }
+
+    fn send_wanted(&mut self, now: Now, effects: &mut Effects<ScanDone>) {
+        while let Some(node) = self.replicas.next(|node| self.wants(node)) {
             let whole = self.limits.value_bytes > 0
-                && !self.asked_whole.iter().any(|asked| self.counts(*asked));
+                && !self
+                    .asked_whole
+                    .iter()
+                    .any(|asked| self.replicas.counts(*asked));
             if whole {
                 self.asked_whole.push(node);
             }
             let attempt = self.replicas.sent(node, now.mono_ms);
             let page = Operation::Scan(Scan {
-                bucket: self.start.bucket().number,
+                bucket: self.ctx.bucket().number,
                 from: self.token_range.0,
                 until: self.token_range.1,
                 after: self.after.clone(),
@@ -215,18 +214,9 @@ impl ScanOperation {
                     Bytes::new()
                 },
             });
-            let send = self.start.send(node, attempt, now, page);
+            let send = self.ctx.send(node, attempt, now, page);
             effects.push(Effect::Send(send));
         }
-    }
-
-    /// Whether a node has responded, or has a request in flight that is not yet slow.
-    fn counts(&self, node: NodeId) -> bool {
-        self.replicas.is(node, |state| match state {
-            ReplicaState::Done => true,
-            ReplicaState::InFlight { slow, .. } => !slow,
-            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
-        })
     }
 
     /// Whether the pages contain every key of `must_show` in the range that they cover.
@@ -250,9 +240,9 @@ impl ScanOperation {
         if must_show.peek().is_none() {
             return true;
         }
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let keys = self.pages.iter().flat_map(|(_, page)| page_keys(page));
-        let shown: BTreeSet<_> = keys.map(|key| self.start.view.hash(bucket, key)).collect();
+        let shown: BTreeSet<_> = keys.map(|key| self.ctx.view.hash(bucket, key)).collect();
         must_show.all(|hash| shown.contains(hash))
     }
 
@@ -273,9 +263,8 @@ impl ScanOperation {
             self.widened = true;
             core.counts.widened += 1;
         }
-        self.send_more(now, effects);
-        let is_stuck = !self.replicas.any_in_flight() && !self.replicas.any_waiting();
-        if is_stuck || self.replicas.is_refused() {
+        self.send_wanted(now, effects);
+        if self.replicas.is_stuck() || self.replicas.is_refused() {
             let error = self.replicas.failure(self.failure_reason());
             self.fail(error, effects);
         }
@@ -292,7 +281,7 @@ impl ScanOperation {
 
     /// Merges the replicas' pages into one.
     fn merge(&mut self, core: &Core) -> ScanDone {
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
         let count = pages.len();
         let cuts = pages.iter().filter_map(|page| page.reached.clone());
@@ -304,7 +293,7 @@ impl ScanOperation {
         let mut entries = BTreeMap::<Bytes, Vec<PageEntry>>::new();
         let mut keys = BTreeMap::<Bytes, Vec<PageKey>>::new();
         let at = |key: &[u8]| {
-            let at = storage_key(self.start.view.hash(bucket, key), bucket, key);
+            let at = storage_key(self.ctx.view.hash(bucket, key), bucket, key);
             Some(at).filter(|at| cut.as_ref().is_none_or(|cut| at <= cut))
         };
         for page in pages {
@@ -353,10 +342,10 @@ impl ScanOperation {
 
     /// Checks that a page is ordered and within the requested range.
     fn check(&self, page: &Page) -> std::result::Result<(), &'static str> {
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let mut last = self.after.clone();
         for key in page_keys(page) {
-            let hash = self.start.view.hash(bucket, key);
+            let hash = self.ctx.view.hash(bucket, key);
             let at = storage_key(hash, bucket, key);
             if hash < self.token_range.0 || hash > self.token_range.1 || at <= last {
                 return Err("keys out of order or outside the token range");
@@ -448,9 +437,10 @@ impl Coordinator for ScanOperation {
     type Done = ScanDone;
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        self.replicas.set_plan(core, now, &self.ctx, Plan::SCAN);
+        self.replicas.rank(core, now, &self.ctx, &self.quorum);
         let mut effects = Effects::new();
-        self.send_more(now, &mut effects);
+        self.send_wanted(now, &mut effects);
         effects
     }
 
@@ -471,6 +461,13 @@ impl Coordinator for ScanOperation {
             let why = format!("node {node} responded to a scan with {why}");
             Error::new(ErrorKind::Internal, why)
         };
+        effects.extend(self.replicas.handle_failure(
+            core,
+            now,
+            &self.ctx,
+            (node, epoch),
+            &response,
+        ));
         match response {
             Ok(Answer::Page(page)) => match self.check(&page) {
                 Ok(()) => {
@@ -479,40 +476,30 @@ impl Coordinator for ScanOperation {
                 }
                 Err(why) => self.replicas.lose(node, unsound(why)),
             },
-            Ok(Answer::Refused(refusal)) => {
-                let epoch = epoch.unwrap_or(0);
-                let newer = self
-                    .replicas
-                    .refused(core, now, &self.start, node, &refusal, epoch);
-                effects.extend(newer.map(Effect::NeedView));
-            }
+            Ok(Answer::Refused(_)) | Err(_) => {}
             Ok(other) => self.replicas.lose(node, unsound(other.name())),
-            Err(failure) => {
-                self.replicas
-                    .unanswered(core, now, &self.start, node, &failure);
-            }
         }
         self.advance(core, now, &mut effects);
         effects
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.start, from, bytes);
+        self.replicas.arrives(now, &self.ctx, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<ScanDone> {
         let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
+        let epoch = self.ctx.view.ordinal();
         if view.ordinal() <= epoch || self.completed {
             return effects;
         }
-        let same_range = view.table.partitions == self.start.view.table.partitions;
+        let same_range = view.table.partitions == self.ctx.view.table.partitions;
         let stays = same_range && !self.replicas.want_view(epoch);
-        if stays && self.start.goes_on_under(view, core.home()) {
+        if stays && self.ctx.goes_on_under(view, core.home()) {
             return effects;
         }
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
+        if !self.ctx.move_to(view, core.home()) {
+            self.fail(self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
         let outstanding = self.replicas.outstanding();
@@ -526,19 +513,12 @@ impl Coordinator for ScanOperation {
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
         let mut effects = Effects::new();
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             let error = self.replicas.timeout(self.failure_reason());
             self.fail(error, &mut effects);
             return effects;
         }
-        let suspect_after_ms = self.replicas.set_suspect_after(core, &self.start);
-        for node in self.replicas.mark_slow(now.mono_ms, suspect_after_ms) {
-            core.record_failure(node);
-        }
-        for node in self.replicas.due(now.mono_ms) {
-            // Idle replicas are asked again if they are still needed.
-            self.replicas.set(node, ReplicaState::Idle);
-        }
+        self.replicas.handle_timer(core, now, &self.quorum);
         self.advance(core, now, &mut effects);
         effects
     }
@@ -547,14 +527,8 @@ impl Coordinator for ScanOperation {
         if self.completed {
             return None;
         }
-        // A slow replica matters only while there is another one to ask, or a refusal to report.
-        let mut replicas = self.replicas.iter();
-        let idle = replicas.any(|replica| replica.state == ReplicaState::Idle);
-        let slow = self.replicas.next_slow_ms(self.replicas.suspect_after_ms());
-        let slow = slow.filter(|_| idle || self.replicas.has_refusal());
-        let soonest = [slow, self.replicas.next_wake_ms()];
-        let soonest = soonest.into_iter().flatten().min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+        let soonest = self.replicas.next_wake_ms();
+        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {

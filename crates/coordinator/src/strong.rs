@@ -46,7 +46,7 @@ pub mod votes;
 
 pub use outcome::{Resolved, StrongDone};
 
-use super::attempts::{ReplicaState, Replicas};
+use super::attempts::{Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::{Attempt, Effect, Effects};
 use crate::error::{Error, ErrorKind, Outcome, Result};
@@ -72,7 +72,7 @@ const PREEMPTED_MS: u64 = 20;
 /// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's
 /// log so fast that a later read might be too late.
 const DECIDING_MS: u64 = 200;
-/// After this long without progress in a round, a replica or a competing client may be down.
+/// After this long without progress in a round, a competing client may be down.
 const STOPPED_MS: u64 = 500;
 
 /// The request that a [`StrongOperation`] carries out.
@@ -92,12 +92,12 @@ pub enum Task {
 }
 
 impl Task {
-    fn quorum(&self, start: &OpContext) -> Result<Quorum> {
+    fn quorum(&self, ctx: &OpContext) -> Result<Quorum> {
         match self {
             Self::Read { stale: true, .. } => {
-                start.quorum_at(Level::One, Side::Read, &start.replicas())
+                ctx.quorum_at(Level::One, Side::Read, &ctx.replicas())
             }
-            Self::Read { stale: false, .. } | Self::Write(_) | Self::Resolve(_) => quorum(start),
+            Self::Read { stale: false, .. } | Self::Write(_) | Self::Resolve(_) => quorum(ctx),
         }
     }
 }
@@ -117,7 +117,7 @@ enum Phase {
 /// The coordinator of one read, write or resolve in a strong bucket.
 #[derive(Debug)]
 pub struct StrongOperation {
-    start: OpContext,
+    ctx: OpContext,
     task: Task,
     /// The version that the session has seen.
     floor: Option<Ballot>,
@@ -143,8 +143,9 @@ pub struct StrongOperation {
     contended_ms: Option<u64>,
     phase: Phase,
     quorum: Quorum,
-    /// In the order to ask them.
-    order: Nodes,
+    /// The key's replicas.
+    nodes: Nodes,
+    /// Those of the current phase.
     replicas: Replicas,
     votes: Votes,
     /// The current round's ballot.
@@ -182,15 +183,14 @@ impl StrongOperation {
     ///
     /// # Errors
     /// `InvalidInput` if the value is too long or the bucket is not strong; nothing was sent.
-    pub fn new(start: OpContext, task: Task) -> Result<Self> {
+    pub fn new(ctx: OpContext, task: Task) -> Result<Self> {
         let refuse = |error: Error| match task {
             Task::Write(_) => error.with_outcome(Outcome::NotApplied),
             Task::Read { .. } | Task::Resolve(_) => error,
         };
-        start
-            .expect(Mode::Strong, "a conditional write")
+        ctx.expect(Mode::Strong, "a conditional write")
             .map_err(refuse)?;
-        let most = start.view.value_bytes_max as usize;
+        let most = ctx.view.value_bytes_max as usize;
         if let Task::Write(Change::Set { value, .. }) = &task
             && value.len() > most
         {
@@ -200,16 +200,16 @@ impl StrongOperation {
             );
             return Err(refuse(Error::new(ErrorKind::InvalidInput, why)));
         }
-        let replicas = start.replicas();
-        let quorum = task.quorum(&start).map_err(refuse)?;
+        let replicas = ctx.replicas();
+        let quorum = task.quorum(&ctx).map_err(refuse)?;
         let change = match &task {
             Task::Read { .. } => Change::Identity,
             Task::Write(change) => change.clone(),
             Task::Resolve(_) => Change::Resolve,
         };
         Ok(Self {
-            order: replicas.all().collect(),
-            replicas: Replicas::new(replicas.all()),
+            nodes: replicas.all().collect(),
+            replicas: Replicas::default(),
             tried: match &task {
                 Task::Resolve(op) => {
                     let first = op.since();
@@ -217,7 +217,7 @@ impl StrongOperation {
                 }
                 Task::Read { .. } | Task::Write(_) => None,
             },
-            start,
+            ctx,
             task,
             floor: None,
             included: None,
@@ -256,10 +256,10 @@ impl StrongOperation {
     ///
     /// # Errors
     /// As [`StrongOperation::new`].
-    pub fn increment(start: OpContext, members: Vec<Increment>) -> Result<Self> {
+    pub fn increment(ctx: OpContext, members: Vec<Increment>) -> Result<Self> {
         Ok(Self {
             combined: Some(Combined::new(members)),
-            ..Self::new(start, Task::Write(Change::Decline))?
+            ..Self::new(ctx, Task::Write(Change::Decline))?
         })
     }
 
@@ -284,7 +284,7 @@ impl StrongOperation {
     }
 
     fn slot(&self) -> Slot {
-        (self.start.bucket().number, self.start.key.clone())
+        (self.ctx.bucket().number, self.ctx.key.clone())
     }
 
     fn is_read(&self) -> bool {
@@ -322,9 +322,31 @@ impl StrongOperation {
         }
         let is_open = std::mem::take(&mut self.is_open);
         if self.is_read() || self.has_waited() || self.exposed && !is_open {
-            self.begin_read(now, effects)
+            self.begin_read(core, now, effects)
         } else {
             self.begin_round(core, now, effects)
+        }
+    }
+
+    /// Starts a phase with all replicas, best first.
+    fn begin_phase(&mut self, core: &Core, now: Now, phase: Phase, plan: Plan) {
+        self.phase = phase;
+        let nodes = self.nodes.iter().copied();
+        self.replicas.begin(core, now, &self.ctx, plan, nodes);
+        if phase != Phase::Accept {
+            self.replicas.rank(core, now, &self.ctx, &self.quorum);
+        }
+    }
+
+    /// Sends the phase's request to each idle replica that it wants.
+    fn send_wanted(
+        &mut self,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+        wants: impl Fn(&Self, NodeId) -> bool,
+    ) {
+        while let Some(node) = self.replicas.next(|node| wants(self, node)) {
+            self.send(node, now, effects);
         }
     }
 
@@ -336,13 +358,13 @@ impl StrongOperation {
         self.accepted.clear();
         self.preempted = false;
         self.began_ms = now.mono_ms;
-        if self.is_read() && core.is_read_only(self.start.bucket().number) {
-            return self.begin_delegation(now, effects);
+        if self.is_read() && core.is_read_only(self.ctx.bucket().number) {
+            return self.begin_delegation(core, now, effects);
         }
         if self.join_queue(core, now, effects) {
             return;
         }
-        let epoch = self.start.lists_epoch();
+        let epoch = self.ctx.lists_epoch();
         let first = self.tried.is_none() && self.lost_rounds == 0 && !self.is_read();
         let reserved = if first {
             core.proposer.take(&self.slot(), epoch)
@@ -350,7 +372,7 @@ impl StrongOperation {
             None
         };
         let now_ms = core.clock.corrected_ms(now);
-        let grace_ms = self.start.view.grace_ms(self.start.bucket().number);
+        let grace_ms = self.ctx.view.grace_ms(self.ctx.bucket().number);
         let reserved = reserved.filter(|one| {
             let has_value = one.counter.is_some() || one.register.head.length == 0;
             one.is_recent(now_ms, grace_ms) && (has_value || self.combined.is_none())
@@ -366,10 +388,10 @@ impl StrongOperation {
         self.highest = self.highest.max(self.votes.promised());
         let above = self.highest.max(self.lead(now_ms));
         self.ballot = core.proposer.next_ballot(&self.slot(), above, now_ms);
-        self.phase = Phase::Prepare;
         self.votes.clear();
         self.over_quota.clear();
-        self.replicas.restart(self.order.iter().copied());
+        core.hedging.earn();
+        self.begin_phase(core, now, Phase::Prepare, Plan::PREPARE);
         self.ask_promises(core, now, effects);
     }
 
@@ -377,7 +399,7 @@ impl StrongOperation {
     fn turn(&self, core: &Core, now: Now, ballot: Ballot) -> Turn {
         let op = match &self.task {
             Task::Resolve(op) => op.op(),
-            Task::Read { .. } | Task::Write(_) => self.start.op,
+            Task::Read { .. } | Task::Write(_) => self.ctx.op,
         };
         Turn {
             ballot,
@@ -395,7 +417,7 @@ impl StrongOperation {
                 .lose(node, Error::new(ErrorKind::Unavailable, why));
         };
         let attempt = self.replicas.sent(node, now.mono_ms);
-        let send = self.start.send(node, attempt, now, operation);
+        let send = self.ctx.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
     }
 
@@ -438,8 +460,8 @@ impl StrongOperation {
 
     /// Verifies and records a promise or the reply to a read.
     fn take_promise(&mut self, node: NodeId, promise: Promise) {
-        let bucket = self.start.bucket().number;
-        let key = &self.start.key[..];
+        let bucket = self.ctx.bucket().number;
+        let key = &self.ctx.key[..];
         let is_promise = self.phase == Phase::Prepare;
         let sound = promise.accepted.as_ref().is_none_or(|shown| {
             let value = shown.value.as_ref();
@@ -465,8 +487,10 @@ impl StrongOperation {
             return;
         }
         let prompt = |node| {
-            let answers = |state| matches!(state, ReplicaState::InFlight { slow: false, .. });
-            self.replicas.is(node, answers) && !core.peers.is_down(node)
+            let is_awaited = self.replicas.is_prompt(node)
+                || !self.may_have_rival()
+                    && self.replicas.outstanding().any(|(asked, _)| asked == node);
+            is_awaited && !core.peers.is_unresponsive(node, now.mono_ms)
         };
         let silent = |node| {
             self.replicas.is(node, |state| match state {
@@ -492,7 +516,7 @@ impl StrongOperation {
         }
         // Wait: if every replica refuses, the change is known not to be accepted.
         let refusing = self.carries() && self.accepted.is_empty();
-        if refusing && self.order.iter().any(|node| prompt(*node)) {
+        if refusing && self.nodes.iter().any(|node| prompt(*node)) {
             return;
         }
         // The next round may not need the replica that failed to send the value.
@@ -539,6 +563,7 @@ impl StrongOperation {
 
     fn complete(&mut self, result: Result<StrongDone>, effects: &mut Effects<StrongDone>) {
         if !std::mem::replace(&mut self.completed, true) {
+            self.replicas.complete();
             effects.push(Effect::Complete(result));
         }
     }
@@ -549,10 +574,32 @@ impl StrongOperation {
             Phase::Read => self.evaluate_read(core, now, effects),
             Phase::Prepare => self.evaluate_promises(core, now, effects),
             Phase::Fetch => self.fetch_further(core, now, effects),
-            Phase::Accept => self.give_up_if_stuck(core, now, effects),
+            Phase::Accept => {
+                self.send_wanted(now, effects, |_, _| true);
+                self.give_up_if_stuck(core, now, effects);
+            }
             Phase::Delegate => self.delegate_further(now, effects),
             Phase::Queue | Phase::Pause { .. } | Phase::Over => {}
         }
+        self.replicas.hurry(self.patience_ms());
+    }
+
+    /// A replica that got the prepare twice reports this round's ballot, and no rival's.
+    fn may_have_rival(&self) -> bool {
+        self.phase != Phase::Prepare || self.highest > self.ballot
+    }
+
+    /// How long a preempted round waits to see whether the remaining replicas refuse too.
+    fn patience_ms(&self) -> Option<u64> {
+        let may_wait = self.may_queue && self.queue_until_ms.is_none();
+        let patience_ms = match self.phase {
+            _ if !self.preempted => return None,
+            Phase::Accept if may_wait && self.carries() && !self.exposed => DECIDING_MS,
+            Phase::Accept => PREEMPTED_MS,
+            Phase::Prepare if self.may_have_rival() => PREEMPTED_MS,
+            _ => return None,
+        };
+        Some(patience_ms + self.far_ms)
     }
 
     fn take(
@@ -580,7 +627,7 @@ impl StrongOperation {
                 self.replicas.set(node, ReplicaState::Lost);
             }
             (Answer::Lacking(_), Phase::Accept) => {
-                let replicas = self.order.iter().copied();
+                let replicas = self.nodes.iter().copied();
                 if let Some(proposal) = &mut self.proposal {
                     proposal.record_lacking(node, replicas);
                 }
@@ -602,8 +649,8 @@ impl StrongOperation {
 }
 
 /// A majority of all replicas.
-pub(super) fn quorum(start: &OpContext) -> Result<Quorum> {
-    start.quorum_at(Level::Quorum, Side::Write, &start.replicas())
+pub(super) fn quorum(ctx: &OpContext) -> Result<Quorum> {
+    ctx.quorum_at(Level::Quorum, Side::Write, &ctx.replicas())
 }
 
 const TOO_FEW: &str = "too few replicas took part in the Paxos round";

@@ -156,7 +156,7 @@ pub fn core() -> Core {
 pub fn core_of(view: Arc<View>) -> Core {
     let mut core = Core::new(Incarnation([7; 16]), view, Home::default());
     core.check_one_in = 0;
-    core.tries_others = false;
+    core.sends_probes = false;
     core
 }
 
@@ -171,6 +171,14 @@ pub fn joint_core(mode: Mode) -> Core {
             .record_time(Side::Read, NodeId(node), NOW.mono_ms, 1);
     }
     core
+}
+
+/// Gives nodes 1, 2 and 3 this read latency.
+pub fn record_latency(core: &mut Core, took_us: u64) {
+    for node in (1..=3).map(NodeId) {
+        core.peers
+            .record_time(Side::Read, node, NOW.mono_ms, took_us);
+    }
 }
 
 pub const NOW: Now = Now::new(50, WALL_MS);

@@ -201,7 +201,10 @@ impl Reader<'_> {
             Some(core) => core,
             empty => {
                 let id = random::bytes().map_err(|error| unreachable(error.to_string()))?;
-                empty.insert(Core::new(Incarnation(id), state.view(), Home::default()))
+                let core = empty.insert(Core::new(Incarnation(id), state.view(), Home::default()));
+                // It records no latencies.
+                core.sends_probes = false;
+                core
             }
         };
         core.install(state.view());

@@ -100,8 +100,8 @@ impl Replicas {
             ReplicaState::InFlight { .. } => core.peers.is_down(replica.node),
             ReplicaState::Idle | ReplicaState::Done => false,
         };
-        self.is_hurried = self.is_refused_without(is_down);
-        if !self.is_hurried {
+        self.is_refusing = self.is_refused_without(is_down);
+        if !self.is_refusing {
             return;
         }
         for replica in &mut self.list {

@@ -40,7 +40,7 @@ const MEAN_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug)]
 pub struct BatchRead {
     /// Has no key, and the op id of the first key.
-    start: OpContext,
+    ctx: OpContext,
     keys: Vec<Key>,
     routes: Vec<Route>,
     /// The shared messages, indexed by attempt number.
@@ -74,13 +74,13 @@ enum State {
 }
 
 impl BatchRead {
-    /// Gets of 1 to [`KEYS_MAX`] keys, with `start` from [`Core::begin_reads`]. An invalid key
+    /// Gets of 1 to [`KEYS_MAX`] keys, with `ctx` from [`Core::begin_reads`]. An invalid key
     /// fails on its own.
-    pub fn new(start: OpContext, keys: Vec<Bytes>, callback: Callback<ReadDone>) -> Self {
+    pub fn new(ctx: OpContext, keys: Vec<Bytes>, callback: Callback<ReadDone>) -> Self {
         debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
-        let bucket = start.bucket().number;
+        let bucket = ctx.bucket().number;
         let key = |key: Bytes| Key {
-            hash: start.view.hash(bucket, &key),
+            hash: ctx.view.hash(bucket, &key),
             key,
             route: 0,
             questions: SmallVec::new(),
@@ -92,7 +92,7 @@ impl BatchRead {
             routes: Vec::new(),
             questions: Vec::new(),
             is_checked: false,
-            start,
+            ctx,
         }
     }
 
@@ -105,7 +105,7 @@ impl BatchRead {
     /// Creates the coordinator of one key.
     fn read(&self, index: usize) -> Result<ReadOperation> {
         let Key { key, hash, .. } = &self.keys[index];
-        ReadOperation::new(self.start.of_key(index, key.clone(), *hash), false)
+        ReadOperation::new(self.ctx.of_key(index, key.clone(), *hash), false)
     }
 
     /// Starts a separate get of a key that is in no shared message.
@@ -137,7 +137,7 @@ impl BatchRead {
             let question = &self.questions[*number as usize];
             (question.node, question.since_ms)
         });
-        let read = read.resume_from_batch(core, &self.routes[key.route].order, asked);
+        let read = read.resume_from_batch(core, now, &self.routes[key.route].order, asked);
         self.parts.put(index, read);
         self.parts.call(index, effects, |_| Effects::new());
         for (nth, answer) in answers {
@@ -184,7 +184,7 @@ impl BatchRead {
             }
             let all = earlier.iter().map(|(nth, answer)| (*nth, answer));
             let all = all.chain([(nth, answer)]);
-            if !lacks_some && agree(core, self.start.bucket().number, &key.key, all) {
+            if !lacks_some && agree(core, self.ctx.bucket().number, &key.key, all) {
                 let first = match earlier.iter().position(|(nth, _)| *nth == 0) {
                     Some(first) => Some(earlier.swap_remove(first).1),
                     None => response.ok(),
@@ -266,7 +266,7 @@ impl BatchRead {
     }
 
     /// Detaches the keys of a late message: as many as the hedging budget allows, or all once it is
-    /// overdue.
+    /// slow.
     fn detach_late_keys(
         &mut self,
         core: &mut Core,
@@ -275,16 +275,16 @@ impl BatchRead {
         effects: &mut Effects<()>,
     ) {
         let question = &mut self.questions[number];
-        let is_overdue = now.mono_ms >= question.overdue_ms().min(self.start.deadline_ms);
-        question.hedge_after_ms = None;
-        question.is_overdue = is_overdue;
+        let is_slow = now.mono_ms >= question.slow_at_ms().min(self.ctx.deadline_ms);
+        question.waits.hedge_ms = None;
+        question.is_slow = is_slow;
         for at in 0..question.keys.len() {
-            if !is_overdue && !core.hedging.may_spend(now.mono_ms) {
+            if !is_slow && !core.hedging.may_spend(now.mono_ms) {
                 break;
             }
             let (index, _) = self.questions[number].keys[at];
             let key = &self.keys[index];
-            if is_overdue || self.routes[key.route].order.len() > key.questions.len() {
+            if is_slow || self.routes[key.route].order.len() > key.questions.len() {
                 self.detach(core, now, index, effects);
                 self.parts.wake(core, now, index, effects);
             }
@@ -389,7 +389,7 @@ impl Coordinator for BatchRead {
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = Effects::new();
-        if core.batch_backoff.take(self.start.bucket().number) {
+        if core.batch_backoff.take(self.ctx.bucket().number) {
             for index in 0..self.keys.len() {
                 if self.validate_key(index, &mut effects) {
                     self.begin(core, now, index, &mut effects);
@@ -397,9 +397,9 @@ impl Coordinator for BatchRead {
             }
             return effects;
         }
-        let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
+        let is_sampled = self.ctx.level == Level::One && core.samples(&self.ctx.op);
         self.is_checked =
-            is_sampled && !fault!(core, RepairOff) && self.start.local_replicas().is_none();
+            is_sampled && !fault!(core, RepairOff) && self.ctx.local_replicas().is_none();
         self.ask_first(core, now, &mut effects);
         effects
     }
@@ -421,12 +421,12 @@ impl Coordinator for BatchRead {
         let purpose = question.purpose;
         let keys = std::mem::take(&mut question.keys);
         let mut effects = Effects::new();
-        if purpose == Purpose::Trial {
+        if purpose == Purpose::Probe {
             return effects;
         }
         let (answers, others) = split_response(response, keys.len());
         if purpose == Purpose::Values && are_long(&answers, core.judged_ms(now)) {
-            core.batch_backoff.record(self.start.bucket().number);
+            core.batch_backoff.record(self.ctx.bucket().number);
         }
         let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
         for (key, response) in keys.iter().copied().zip(responses) {
@@ -446,7 +446,7 @@ impl Coordinator for BatchRead {
             return self.parts.handle_arrival(now, from, bytes);
         };
         let question = &mut self.questions[number];
-        question.since_ms = now.mono_ms + travel_ms(bytes).min(self.start.timeout_ms / 2);
+        question.since_ms = now.mono_ms + travel_ms(bytes).min(self.ctx.timeout_ms / 2);
         if !question.makes_results() {
             return;
         }
@@ -466,7 +466,7 @@ impl Coordinator for BatchRead {
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = Effects::new();
-        let is_over = now.mono_ms >= self.start.deadline_ms;
+        let is_over = now.mono_ms >= self.ctx.deadline_ms;
         for number in 0..self.questions.len() {
             self.allow_for_queue(core, now, number);
             let wake_ms = self.questions[number].next_wake_ms();
@@ -484,7 +484,7 @@ impl Coordinator for BatchRead {
     }
 
     fn next_wake_ms(&self) -> Option<u64> {
-        let deadline_ms = self.start.deadline_ms;
+        let deadline_ms = self.ctx.deadline_ms;
         let awaited = self.questions.iter().filter(|asked| asked.is_awaited());
         let own = awaited.map(|asked| asked.next_wake_ms().unwrap_or(u64::MAX).min(deadline_ms));
         own.chain(self.parts.next_wake_ms()).min()

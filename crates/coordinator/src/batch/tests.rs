@@ -275,8 +275,8 @@ proptest! {
     ) {
         let reads = |core: &mut Core| {
             let read = |level: &Level| {
-                let start = begin(core, Side::Read, *level);
-                ReadOperation::new(start, false).expect("a valid read")
+                let ctx = begin(core, Side::Read, *level);
+                ReadOperation::new(ctx, false).expect("a valid read")
             };
             levels.iter().map(read).collect()
         };
@@ -290,11 +290,11 @@ proptest! {
     ) {
         let writes = |core: &mut Core| {
             let write = |level: &Level| {
-                let start = begin(core, Side::Write, *level);
-                let stamp = core.next_stamp_after(&start, None, NOW);
-                let origin = Origin { stamp, op: start.op };
+                let ctx = begin(core, Side::Write, *level);
+                let stamp = core.next_stamp_after(&ctx, None, NOW);
+                let origin = Origin { stamp, op: ctx.op };
                 let value = Some(bytes::Bytes::from_static(b"v"));
-                WriteOperation::new(start, origin, value, None).expect("a valid write")
+                WriteOperation::new(ctx, origin, value, None).expect("a valid write")
             };
             levels.iter().map(write).collect()
         };
@@ -306,8 +306,8 @@ proptest! {
 fn each_result_is_delivered_as_soon_as_it_is_ready() {
     let mut core = core();
     let reads = [Level::One; 2].map(|level| {
-        let start = begin(&mut core, Side::Read, level);
-        Box::new(ReadOperation::new(start, false).expect("a valid read"))
+        let ctx = begin(&mut core, Side::Read, level);
+        Box::new(ReadOperation::new(ctx, false).expect("a valid read"))
     });
     let (sender, results) = std::sync::mpsc::channel();
     let callback = move |number: usize, result: Result<ReadDone>| {
@@ -333,8 +333,8 @@ fn each_result_is_delivered_as_soon_as_it_is_ready() {
 #[test]
 fn cancelling_a_batch_drops_its_callback_immediately() {
     let mut core = core();
-    let start = begin(&mut core, Side::Read, Level::One);
-    let read = Box::new(ReadOperation::new(start, false).expect("a valid read"));
+    let ctx = begin(&mut core, Side::Read, Level::One);
+    let read = Box::new(ReadOperation::new(ctx, false).expect("a valid read"));
     let (sender, results) = std::sync::mpsc::channel();
     let callback = move |number: usize, _: Result<ReadDone>| {
         sender.send(number).expect("an open channel");
@@ -354,8 +354,8 @@ fn cancelling_a_batch_drops_its_callback_immediately() {
 fn large_response_delays_failover_only_for_its_own_part() {
     let mut core = core();
     let reads = [Level::One; 2].map(|level| {
-        let start = begin(&mut core, Side::Read, level);
-        Box::new(ReadOperation::new(start, false).expect("a valid read"))
+        let ctx = begin(&mut core, Side::Read, level);
+        Box::new(ReadOperation::new(ctx, false).expect("a valid read"))
     });
     let mut rig = Rig::new(
         core,
@@ -371,8 +371,8 @@ fn large_response_delays_failover_only_for_its_own_part() {
 #[test]
 fn response_for_an_unknown_part_is_ignored() {
     let mut core = core();
-    let start = begin(&mut core, Side::Read, Level::One);
-    let read = ReadOperation::new(start, false).expect("a valid read");
+    let ctx = begin(&mut core, Side::Read, Level::One);
+    let read = ReadOperation::new(ctx, false).expect("a valid read");
     let mut many = Batch::new([Ok(Box::new(read))].into_iter(), Box::new(|_, _| {}));
     many.start(&mut core, NOW);
     let stray = Attempt {

@@ -35,7 +35,7 @@ pub type TouchOperation = Sequence<Touching>;
 #[derive(Debug)]
 pub struct Touching {
     /// The context of the write phase.
-    start: OpContext,
+    ctx: OpContext,
     /// When the value is to expire, in milliseconds since the Unix epoch; `None`: never.
     expires_at_ms: Option<u64>,
     /// The version that the read found.
@@ -56,7 +56,7 @@ impl Sequence<Touching> {
         let replicas = writing.replicas();
         writing.quorum(Side::Write, &replicas).map_err(refuse)?;
         let link = Touching {
-            start: writing,
+            ctx: writing,
             expires_at_ms,
             seen: None,
         };
@@ -85,22 +85,22 @@ impl Touching {
         view: Option<&Arc<View>>,
         head: Head,
     ) -> Result<(WriteOperation, Effects<WriteDone>)> {
-        let mut start = self.start.clone();
+        let mut ctx = self.ctx.clone();
         if let Some(view) = view
-            && !start.move_to(view, core.home())
+            && !ctx.move_to(view, core.home())
         {
-            return Err(start.bucket_deleted());
+            return Err(ctx.bucket_deleted());
         }
         if let Some(expiry) = head.expiry {
-            core.clock.observe(start.hash, expiry.stamp, now);
+            core.clock.observe(ctx.hash, expiry.stamp, now);
         }
         let stamp = core
             .clock
-            .next_renewal_stamp(start.hash, start.op.sequence, now);
+            .next_renewal_stamp(ctx.hash, ctx.op.sequence, now);
         let at_ms = self.expires_at_ms.unwrap_or(0);
-        let bucket = start.bucket().number;
-        let expiry = Expiry::seal(bucket, &start.key, &head.version, at_ms, stamp);
-        let mut write = WriteOperation::touch(start, head, expiry, ROUND)?;
+        let bucket = ctx.bucket().number;
+        let expiry = Expiry::seal(bucket, &ctx.key, &head.version, at_ms, stamp);
+        let mut write = WriteOperation::touch(ctx, head, expiry, ROUND)?;
         let effects = write.start(core, now);
         Ok((write, effects))
     }

@@ -3,7 +3,7 @@
 //!
 //! Every attempt sends the very same record, and merging is idempotent, so any attempt can be
 //! retried at any replica. After reporting its result, the coordinator continues until every
-//! replica has responded or the deadline has passed. This keeps a single refusal from leaving a
+//! reachable replica has responded or the time is up. This keeps a single refusal from leaving a
 //! stale replica behind. Only `restamp` gives a write a new timestamp.
 //!
 //! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
@@ -21,7 +21,7 @@ mod forward;
 mod hints;
 mod restamp;
 
-use crate::attempts::{Replica, ReplicaState, Replicas, failure_error, travel_ms};
+use crate::attempts::{Plan, Replica, ReplicaState, Replicas, failure_error};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::{Attempt, Coordinator, Effect, Effects, Response, SendFailure};
@@ -42,15 +42,10 @@ use restamp::Restamps;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// How long a successful write waits for a replica before storing a hint, plus transfer time.
-const HINT_AFTER_MS: u64 = 500;
-/// As `HINT_AFTER_MS`, for a finished write of a client that is closing.
+/// How long a closing client waits for a replica before it stores a hint.
 const CLOSING_HINT_AFTER_MS: u64 = 100;
-/// As `HINT_AFTER_MS`, with replicas in other regions, where connecting takes three long round
-/// trips.
-const FAR_HINT_AFTER_MS: u64 = 1_000;
-/// How long a write at level `available` waits for the replicas before it uses fallbacks.
-const FALL_BACK_AFTER_MS: u64 = 50;
+/// The same with replicas in other regions.
+const CLOSING_FAR_HINT_AFTER_MS: u64 = 500;
 
 /// The result of a successful write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +62,7 @@ pub struct WriteDone {
 /// The coordinator of one put, delete or touch.
 #[derive(Debug)]
 pub struct WriteOperation {
-    start: OpContext,
+    ctx: OpContext,
     change: Change,
     replicas: Replicas,
     fallbacks: Fallbacks,
@@ -99,12 +94,12 @@ impl WriteOperation {
     /// # Errors
     /// `InvalidInput` if the value is too long or the level needs more replicas than exist.
     pub fn new(
-        start: OpContext,
+        ctx: OpContext,
         origin: Origin,
         value: Option<Bytes>,
         expires_at_ms: Option<u64>,
     ) -> Result<Self> {
-        let most = start.view.value_bytes_max as usize;
+        let most = ctx.view.value_bytes_max as usize;
         if let Some(value) = value.as_ref().filter(|value| value.len() > most) {
             let why = format!(
                 "the value is {} bytes long: the limit is {most} bytes",
@@ -113,9 +108,9 @@ impl WriteOperation {
             let error = Error::new(ErrorKind::InvalidInput, why);
             return Err(error.with_outcome(Outcome::NotApplied));
         }
-        let bucket = start.bucket().number;
-        let record = Record::seal(bucket, &start.key, origin, value, expires_at_ms);
-        Self::of(start, Change::Record(record), 0)
+        let bucket = ctx.bucket().number;
+        let record = Record::seal(bucket, &ctx.key, origin, value, expires_at_ms);
+        Self::of(ctx, Change::Record(record), 0)
     }
 
     /// Makes the write keep its timestamp, and so lose to any higher version, as a
@@ -130,12 +125,12 @@ impl WriteOperation {
     ///
     /// # Errors
     /// As those of [`WriteOperation::new`].
-    pub(super) fn touch(start: OpContext, head: Head, expiry: Expiry, round: u16) -> Result<Self> {
+    pub(super) fn touch(ctx: OpContext, head: Head, expiry: Expiry, round: u16) -> Result<Self> {
         let head = Head {
             expiry: Some(expiry),
             ..head
         };
-        Self::of(start, Change::touch(head), round)
+        Self::of(ctx, Change::touch(head), round)
     }
 
     /// A merge of a checksummed `siblings` record into every replica. Attempts are numbered from
@@ -143,8 +138,8 @@ impl WriteOperation {
     ///
     /// # Errors
     /// As those of [`WriteOperation::new`].
-    pub(crate) fn merge(start: OpContext, record: Bytes, round: u16) -> Result<Self> {
-        Self::of(start, Change::Merge(record), round)
+    pub(crate) fn merge(ctx: OpContext, record: Bytes, round: u16) -> Result<Self> {
+        Self::of(ctx, Change::Merge(record), round)
     }
 
     /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a
@@ -164,7 +159,8 @@ impl WriteOperation {
             self.taken.push(assigner);
             self.assigned = assigned;
         } else {
-            (self.kept, self.completed) = (true, true)
+            (self.kept, self.completed) = (true, true);
+            self.replicas.complete();
         }
         self.send_all(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
@@ -176,20 +172,20 @@ impl WriteOperation {
         self.change.head().and_then(|head| head.expiry)
     }
 
-    fn of(start: OpContext, change: Change, round: u16) -> Result<Self> {
+    fn of(ctx: OpContext, change: Change, round: u16) -> Result<Self> {
         let refuse = |error: Error| error.with_outcome(Outcome::NotApplied);
         let mode = match change {
             Change::Record(_) | Change::Touch(_) => Mode::Lww,
             Change::Merge(_) => Mode::Siblings,
         };
-        start.expect(mode, "this write").map_err(refuse)?;
-        let replicas = start.replicas();
-        let quorum = start.quorum(Side::Write, &replicas).map_err(refuse)?;
+        ctx.expect(mode, "this write").map_err(refuse)?;
+        let replicas = ctx.replicas();
+        let quorum = ctx.quorum(Side::Write, &replicas).map_err(refuse)?;
         Ok(Self {
             replicas: Replicas::new(replicas.all()).from_round(round),
             fallbacks: Fallbacks::default(),
             quorum,
-            start,
+            ctx,
             change,
             taken: SmallVec::new(),
             superseded: None,
@@ -207,20 +203,26 @@ impl WriteOperation {
 
     fn send_all(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         self.choose_route(core, now);
-        let idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
-        let all = self
-            .replicas
-            .iter()
-            .filter(idle)
-            .map(|replica| replica.node);
-        for node in all.collect::<SmallVec<[NodeId; 5]>>() {
+        let plan = if self.is_available() {
+            Plan::AVAILABLE
+        } else {
+            Plan::WRITE
+        };
+        let plan = plan.sending(self.change.value_bytes());
+        self.replicas.set_plan(core, now, &self.ctx, plan);
+        self.send_to_idle(now, effects);
+    }
+
+    fn send_to_idle(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
+        while let Some(node) = self.replicas.next(|node| !self.change.is_lacking(node)) {
             self.send(node, now, effects);
         }
+        self.send_to_lacking(now, effects);
     }
 
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<WriteDone>) {
         let attempt = self.replicas.sent(node, now.mono_ms);
-        let mut operation = self.change.operation(&self.start, node);
+        let mut operation = self.change.operation(&self.ctx, node);
         operation.set_forward(self.is_forwarder(node));
         self.push(node, attempt, operation, now, effects);
     }
@@ -233,7 +235,7 @@ impl WriteOperation {
         now: Now,
         effects: &mut Effects<WriteDone>,
     ) {
-        let send = self.start.send(node, attempt, now, operation);
+        let send = self.ctx.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
     }
 
@@ -261,7 +263,7 @@ impl WriteOperation {
             let replicas = &self.replicas;
             let holder = self
                 .fallbacks
-                .choose(core, now, &self.start, replicas, replica, record);
+                .choose(core, now, &self.ctx, replicas, replica, record);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
                 self.send_hint(holder, replica, now, effects);
@@ -279,7 +281,7 @@ impl WriteOperation {
         // Until some node has the record, any fallback may end up with the only copy, and this
         // client may exit. Each hint therefore names all replicas.
         let alone = self.lacks_first_copy();
-        let others = self.replicas.iter().map(|other| other.node);
+        let others = self.replicas.nodes();
         let others = others.filter(|other| alone && *other != replica && *other != holder);
         let replicas = std::iter::once(replica).chain(others).collect();
         // Once a replica has accepted the timestamp, it needs no further check.
@@ -291,7 +293,7 @@ impl WriteOperation {
         let attempt = self.replicas.name();
         self.fallbacks.asked(holder, attempt, replica);
         self.restamps.may_be_readable = true;
-        if let Some(hint) = self.change.hint(&self.start, replicas, source) {
+        if let Some(hint) = self.change.hint(&self.ctx, replicas, source) {
             self.push(holder, attempt, hint, now, effects);
         }
     }
@@ -327,7 +329,7 @@ impl WriteOperation {
     }
 
     fn is_available(&self) -> bool {
-        self.start.level == Level::Available
+        self.ctx.level == Level::Available
     }
 
     /// Whether any node has stored the record, so that it will eventually reach all replicas.
@@ -340,26 +342,6 @@ impl WriteOperation {
         self.is_available() && !self.is_stored()
     }
 
-    /// How long to wait before treating a silent replica as down.
-    fn suspect_after_ms(&self) -> u64 {
-        let awaits_far_replicas = self.has_far_replicas && self.is_stored();
-        let most = if awaits_far_replicas && !self.hurried {
-            FAR_HINT_AFTER_MS
-        } else if self.is_available() && !awaits_far_replicas {
-            FALL_BACK_AFTER_MS
-        } else {
-            HINT_AFTER_MS
-        };
-        // A closing client does not allow for transfer time.
-        let travel_ms = if self.hurried {
-            0
-        } else {
-            travel_ms(self.change.value_bytes())
-        };
-        let suspect_after_ms = most + travel_ms;
-        suspect_after_ms.min(self.start.timeout_ms / 2)
-    }
-
     fn take(&mut self, core: &mut Core, now: Now, node: NodeId, written: Written) {
         self.replicas.set(node, ReplicaState::Done);
         if self.record_forwarded(node) {
@@ -368,7 +350,7 @@ impl WriteOperation {
         self.taken.push(node);
         self.restamps.may_be_readable |= written.superseded.is_none();
         if let Some(version) = written.superseded {
-            core.clock.observe(self.start.hash, version.stamp, now);
+            core.clock.observe(self.ctx.hash, version.stamp, now);
             self.superseded = self.superseded.max(Some(version));
         }
     }
@@ -388,8 +370,8 @@ impl WriteOperation {
         let attempt = self.replicas.name();
         self.confirmation = Some((dot.actor.node, attempt));
         let replicated = Replicated {
-            bucket: self.start.bucket().number,
-            key: self.start.key.clone(),
+            bucket: self.ctx.bucket().number,
+            key: self.ctx.key.clone(),
             incarnation: dot.actor.incarnation,
             stamp: dot.stamp,
         };
@@ -402,7 +384,7 @@ impl WriteOperation {
         if self.completed {
             return;
         }
-        self.ensure_forwarder(now, effects);
+        self.ensure_forwarder(core, now, effects);
         let taken = &self.taken;
         let met = if fault!(core, DuplicateCounted) {
             taken.len() >= self.quorum.missing(|_| false)
@@ -417,6 +399,7 @@ impl WriteOperation {
                 return;
             }
             self.completed = true;
+            self.replicas.complete();
             self.restamps.lookup = None;
             let version = self
                 .change
@@ -440,14 +423,14 @@ impl WriteOperation {
         if (is_over || self.replicas.is_refused()) && !self.fallbacks.any_asked() {
             self.uncertain |= self.replicas.any_in_flight();
             let error = self.replicas.failure(TOO_FEW);
-            self.fail(self.start.advise(error), effects);
+            self.fail(self.ctx.advise(error), effects);
         }
     }
 
     fn expire(&mut self, effects: &mut Effects<WriteDone>) {
         self.uncertain |= self.replicas.any_in_flight() || self.fallbacks.any_asked();
         let error = self.replicas.timeout(TOO_FEW);
-        self.fail(self.start.advise(error), effects);
+        self.fail(self.ctx.advise(error), effects);
     }
 
     /// Stops the operation and its background work. Sending more could falsify the reported
@@ -489,9 +472,7 @@ impl Coordinator for WriteOperation {
         if self.is_finished() {
             return None;
         }
-        let slow = self.replicas.next_slow_ms(self.suspect_after_ms());
         let soonest = [
-            slow,
             self.replicas.next_wake_ms(),
             self.restamps.next_wake_ms(),
             self.forwarder_wake_ms(),
@@ -499,13 +480,12 @@ impl Coordinator for WriteOperation {
         .into_iter()
         .flatten()
         .min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
         self.completed
-            && !self.replicas.any_in_flight()
-            && !self.replicas.any_waiting()
+            && self.replicas.is_stuck()
             && !self.fallbacks.any_asked()
             && self.confirmation.is_none()
     }
@@ -513,13 +493,7 @@ impl Coordinator for WriteOperation {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         let class = self.change.class();
-        if let Err(error) = core.admit(
-            now,
-            &self.start,
-            class,
-            &self.quorum,
-            self.replicas.iter().map(|replica| replica.node),
-        ) {
+        if let Err(error) = core.admit(now, &self.ctx, class, &self.quorum, self.replicas.nodes()) {
             self.cancel();
             let error = error.with_outcome(Outcome::NotApplied);
             effects.push(Effect::Complete(Err(error)));
@@ -558,16 +532,20 @@ impl Coordinator for WriteOperation {
         if !self.replicas.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
+        if !self.is_asked(node) {
+            effects.extend(self.replicas.handle_failure(
+                core,
+                now,
+                &self.ctx,
+                (node, epoch),
+                &response,
+            ));
+        }
         match response {
             response if self.is_asked(node) => self.take_record(node, response),
             Ok(Answer::Written(written)) => self.take(core, now, node, written),
             Ok(Answer::Lacking(_)) => self.record_lacking(node),
             Ok(Answer::Refused(refusal)) => {
-                let epoch = epoch.unwrap_or(0);
-                let newer = self
-                    .replicas
-                    .refused(core, now, &self.start, node, &refusal, epoch);
-                effects.extend(newer.map(Effect::NeedView));
                 if let Some(closed) = refusal.closed.filter(|closed| self.is_below(*closed)) {
                     self.restamp(core, now, closed, &mut effects);
                 }
@@ -583,8 +561,6 @@ impl Coordinator for WriteOperation {
             }
             Err(failure) => {
                 self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
-                self.replicas
-                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.send_to_lacking(now, &mut effects);
@@ -597,11 +573,11 @@ impl Coordinator for WriteOperation {
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<WriteDone> {
         let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
+        let epoch = self.ctx.view.ordinal();
         if view.ordinal() <= epoch || self.is_finished() {
             return effects;
         }
-        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
             return effects;
         }
         self.uncertain |= self.is_stored() || self.replicas.any_in_flight();
@@ -614,13 +590,13 @@ impl Coordinator for WriteOperation {
         if !fault!(core, EpochsMixed) {
             self.taken.clear();
         }
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
+        if !self.ctx.move_to(view, core.home()) {
+            self.fail(self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
-        let replicas = self.start.replicas();
+        let replicas = self.ctx.replicas();
         self.replicas.restart(replicas.all());
-        match self.start.quorum(Side::Write, &replicas) {
+        match self.ctx.quorum(Side::Write, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
@@ -633,19 +609,12 @@ impl Coordinator for WriteOperation {
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             self.expire(&mut effects);
             return effects;
         }
-        for node in self
-            .replicas
-            .mark_slow(now.mono_ms, self.suspect_after_ms())
-        {
-            core.record_failure(node);
-        }
-        for node in self.replicas.due(now.mono_ms) {
-            self.send(node, now, &mut effects);
-        }
+        self.replicas.handle_timer(core, now, &self.quorum);
+        self.send_to_idle(now, &mut effects);
         self.leave_hints(core, now, &mut effects);
         let was_looking = self.restamps.lookup.is_some();
         self.conclude(core, now, &mut effects);
@@ -672,8 +641,14 @@ impl Coordinator for WriteOperation {
     fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.hurried = true;
-        if self.completed && !self.has_far_replicas {
-            self.replicas.mark_slow(now.mono_ms, CLOSING_HINT_AFTER_MS);
+        if self.completed && now.mono_ms < self.ctx.deadline_ms {
+            let patience_ms = if self.has_far_replicas {
+                CLOSING_FAR_HINT_AFTER_MS
+            } else {
+                CLOSING_HINT_AFTER_MS
+            };
+            self.replicas.hurry(Some(patience_ms));
+            return self.handle_timer(core, now);
         }
         self.leave_hints(core, now, &mut effects);
         effects

@@ -178,27 +178,27 @@ impl Breaker {
     ///
     /// # Errors
     /// `Unavailable` if the nodes that are not down cannot meet its level.
-    pub fn check(&mut self, start: &OpContext, access: Access, now_ms: u64) -> Result<()> {
+    pub fn check(&mut self, ctx: &OpContext, access: Access, now_ms: u64) -> Result<()> {
         if !self.has_down(now_ms) {
             return Ok(());
         }
-        let (level, side) = match (start.bucket().mode, access) {
+        let (level, side) = match (ctx.bucket().mode, access) {
             (Mode::Strong, Access::StaleRead) => (Level::One, Side::Read),
             (Mode::Strong, Access::Read | Access::Write) => (Level::Quorum, Side::Write),
-            (Mode::Lww | Mode::Siblings, Access::Write) => (start.level, Side::Write),
+            (Mode::Lww | Mode::Siblings, Access::Write) => (ctx.level, Side::Write),
             (Mode::Lww | Mode::Siblings, Access::Read | Access::StaleRead) => {
-                (start.level, Side::Read)
+                (ctx.level, Side::Read)
             }
         };
-        let replicas = start.replicas();
+        let replicas = ctx.replicas();
         // The operation itself reports an invalid level.
-        let quorum = start.quorum_at(level, side, &replicas).ok();
+        let quorum = ctx.quorum_at(level, side, &replicas).ok();
         if quorum.is_none_or(|quorum| quorum.is_possible(|node| self.is_down(node))) {
             return Ok(());
         }
         if level == Level::Available {
-            let home = start.home.unwrap_or(0);
-            let mut fallbacks = replicas.fallbacks(&start.view, start.hash, home, 2 * self.down);
+            let home = ctx.home.unwrap_or(0);
+            let mut fallbacks = replicas.fallbacks(&ctx.view, ctx.hash, home, 2 * self.down);
             fallbacks.retain(|node| !self.is_down(*node));
             // The call may time out before it has tried them all, so probes find out instead.
             for node in &fallbacks {
@@ -217,13 +217,13 @@ impl Breaker {
 
     /// If the region of an unsent call at `local_quorum` has no majority left, gives it the first
     /// region by name that has one. Returns whether it did.
-    pub fn fail_over(&self, start: &mut OpContext, now_ms: u64) -> bool {
-        let is_local = start.level == Level::LocalQuorum && start.bucket().mode != Mode::Strong;
-        let Some(home) = start.home.filter(|_| is_local && self.has_down(now_ms)) else {
+    pub fn fail_over(&self, ctx: &mut OpContext, now_ms: u64) -> bool {
+        let is_local = ctx.level == Level::LocalQuorum && ctx.bucket().mode != Mode::Strong;
+        let Some(home) = ctx.home.filter(|_| is_local && self.has_down(now_ms)) else {
             return false;
         };
-        let replicas = start.replicas();
-        let tables = &start.view.table.regions;
+        let replicas = ctx.replicas();
+        let tables = &ctx.view.table.regions;
         let has_majority = |region: &usize| {
             let quorum = Quorum::of(Level::LocalQuorum, Side::Read, &replicas, Some(*region));
             quorum.is_ok_and(|quorum| quorum.is_possible(|node| self.is_down(node)))
@@ -233,7 +233,7 @@ impl Breaker {
         }
         let others = (0..tables.len()).filter(has_majority);
         let other = others.min_by_key(|region| &tables[*region].region);
-        other.map(|region| start.fail_over_to(region)).is_some()
+        other.map(|region| ctx.fail_over_to(region)).is_some()
     }
 
     /// Checks a call whose replicas are not known.

@@ -3,7 +3,7 @@
 //! Replicas are ranked by proximity, then by speed. A node's score is its recent latency multiplied
 //! by its known load, which is the load it reports plus this client's requests in flight to it.
 //! This follows Prequal (Wydrowski et al., NSDI 2024) and C3 (Suresh et al., NSDI 2015). A node
-//! that failed is ranked last until it responds again.
+//! that failed is ranked last until it responds again, and a slow one loses its zone's preference.
 //!
 //! No caller waits for a low-ranked node to be measured: an occasional read also probes that node,
 //! without waiting for its response. Writes go to all replicas, so every replica's write latency is
@@ -13,7 +13,7 @@
 use super::admission::{Admission, Buckets, Class};
 use super::throttle::Throttle;
 use crate::ByNode;
-use crate::read::SLOW_MS;
+use crate::attempts::{READ_OVERDUE_MS, late_us};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Load;
 use annulet_ring::quorum::Side;
@@ -28,7 +28,7 @@ const MEMORY_MS: u64 = 30_000;
 /// How long a peer is assumed to stay full after it refused a hint, or a key at its quota.
 const FULL_MS: u64 = 10_000;
 /// The interval between probes of a peer that reads do not otherwise ask.
-const TRY_MS: u64 = 1_000;
+const PROBE_MS: u64 = 1_000;
 /// Lower latencies are rounded up to this.
 const MICROS_MIN: u64 = 256;
 /// The number of operations in flight, as a peer reports it, that doubles its score.
@@ -37,6 +37,8 @@ const REPORTED_FULL: u64 = 256;
 const OWN_FULL: u64 = 64;
 /// The score difference, in doublings, at which one peer is much slower than another.
 const MUCH: u32 = 3;
+/// A peer that has answered before is unresponsive once a reply is late by this much.
+const UNRESPONSIVE_US: u64 = 20_000;
 
 /// The latency, load and failure state of each node, as this client has observed them.
 #[derive(Clone, Debug, Default)]
@@ -70,7 +72,7 @@ struct Peer {
     /// The total wait of cancelled requests since its last reply.
     cancelled_us: u64,
     /// When it was last probed.
-    tried_ms: Option<u64>,
+    probed_ms: Option<u64>,
     /// Until when it is assumed to have no space for hints.
     full_until_ms: u64,
     /// The last bucket whose quota it has reached, and until when that is assumed.
@@ -93,6 +95,8 @@ struct Times {
     us: u64,
     /// When it last answered.
     at_ms: u64,
+    /// When the oldest request since then was sent.
+    asked_ms: Option<u64>,
 }
 
 /// A node's sort key in the ranking. Lower is better.
@@ -116,13 +120,20 @@ impl Peers {
         peer.under_way = peer.under_way.saturating_sub(reads);
     }
 
+    /// Notes that a request has left the client's queue, so that silence counts from now on.
+    pub fn record_asked(&mut self, side: Side, node: NodeId, now_ms: u64) {
+        let times = self.peers.entry(node).or_default().times_mut(side);
+        times.asked_ms.get_or_insert(now_ms);
+    }
+
+    /// Notes the end of a request, whether or not it was answered.
+    pub fn record_ended(&mut self, side: Side, node: NodeId) {
+        self.peers.entry(node).or_default().times_mut(side).asked_ms = None;
+    }
+
     /// Records a read or write latency.
     pub fn record_time(&mut self, side: Side, node: NodeId, now_ms: u64, took_us: u64) {
-        let peer = self.peers.entry(node).or_default();
-        let times = match side {
-            Side::Read => &mut peer.reads,
-            Side::Write => &mut peer.writes,
-        };
+        let times = self.peers.entry(node).or_default().times_mut(side);
         let took_us = took_us.max(1);
         times.us = if times.are_known(now_ms) {
             (times.us * (SMOOTHING - 1) + took_us) / SMOOTHING
@@ -234,15 +245,35 @@ impl Peers {
 
     /// Records the wait of a cancelled request. Enough of these without a reply mark the peer as
     /// failed. Otherwise callers with short timeouts would keep choosing a dead node.
-    pub fn record_cancelled(&mut self, node: NodeId, waited_us: u64) {
+    pub fn record_cancelled(&mut self, node: NodeId, now_ms: u64, waited_us: u64) {
+        // A read that has lost to its hedge would have taken at least this long.
+        let average_us = self.average_us(Side::Read, node, now_ms);
+        if average_us.is_some_and(|us| waited_us > late_us(us)) {
+            self.record_time(Side::Read, node, now_ms, waited_us);
+        }
         let peer = self.peers.entry(node).or_default();
         peer.cancelled_us = peer.cancelled_us.saturating_add(waited_us);
-        peer.failed |= peer.cancelled_us >= SLOW_MS * 1_000;
+        peer.failed |= peer.cancelled_us >= READ_OVERDUE_MS * 1_000;
     }
 
     /// Whether a peer has failed and not replied since.
     pub fn is_down(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.failed)
+    }
+
+    /// Whether a peer is down, or has a write in flight that it is unlikely to answer soon.
+    pub fn is_unresponsive(&self, node: NodeId, now_ms: u64) -> bool {
+        self.peers.get(&node).is_some_and(|peer| {
+            let times = peer.writes;
+            let is_new = times.asked_ms.is_some() && peer.epoch == 0;
+            peer.failed || is_new || times.silent_us(now_ms) > late_us(times.us) + UNRESPONSIVE_US
+        })
+    }
+
+    /// The moving average of a peer's latency, unless it is unknown or old.
+    pub fn average_us(&self, side: Side, node: NodeId, now_ms: u64) -> Option<u64> {
+        let times = self.peers.get(&node)?.times(side);
+        times.are_known(now_ms).then_some(times.us)
     }
 
     /// A peer's recent latency in milliseconds, for reads or writes, whichever is shorter.
@@ -256,12 +287,9 @@ impl Peers {
 
     /// Whether a peer is known to take several times as long as another one.
     pub fn is_much_slower(&self, side: Side, node: NodeId, other: NodeId, now_ms: u64) -> bool {
-        let score = |node: NodeId| match self.peers.get(&node)?.score(side, now_ms) {
-            Score::Known(score) => Some(score),
-            Score::Unknown => None,
-        };
-        let (score, other) = (score(node), score(other));
-        score.is_some_and(|score| other.is_some_and(|other| score >= other + MUCH))
+        let score = |node| self.peers.get(&node).map(|peer| peer.score(side, now_ms));
+        let scores = score(node).zip(score(other));
+        scores.is_some_and(|(score, other)| score.is_much_worse(other))
     }
 
     /// Records that a peer has no space for hints.
@@ -287,15 +315,17 @@ impl Peers {
     }
 
     /// Whether a probe of this peer is due. If so, records it as sent.
-    pub fn take_try(&mut self, node: NodeId, now_ms: u64) -> bool {
+    pub fn take_probe(&mut self, node: NodeId, now_ms: u64) -> bool {
         let peer = self.peers.entry(node).or_default();
-        let Times { us, at_ms } = peer.reads;
-        let heard = us > 0 && at_ms + TRY_MS > now_ms && !peer.failed;
-        let tried = peer.tried_ms.is_some_and(|at_ms| at_ms + TRY_MS > now_ms);
-        if heard || tried {
+        let Times { us, at_ms, .. } = peer.reads;
+        let heard = us > 0 && at_ms + PROBE_MS > now_ms && !peer.failed;
+        let probed = peer
+            .probed_ms
+            .is_some_and(|at_ms| at_ms + PROBE_MS > now_ms);
+        if heard || probed {
             return false;
         }
-        peer.tried_ms = Some(now_ms);
+        peer.probed_ms = Some(now_ms);
         true
     }
 
@@ -324,6 +354,15 @@ impl Peers {
             ((failed, distance(*node), score, tie), *node)
         };
         let mut places: SmallVec<[_; 6]> = candidates.iter().map(place).collect();
+        let near = places
+            .iter()
+            .filter(|((failed, distance, ..), _)| !failed && *distance < 2);
+        let best = near.map(|((_, _, score, _), _)| *score).min();
+        for ((_, distance, score, _), _) in &mut places {
+            if *distance == 0 && best.is_some_and(|best| score.is_much_worse(best)) {
+                *distance = 1;
+            }
+        }
         places.sort_by_key(|(place, _)| *place);
         for (candidate, (_, node)) in candidates.iter_mut().zip(places) {
             *candidate = node;
@@ -335,14 +374,37 @@ impl Times {
     fn are_known(&self, now_ms: u64) -> bool {
         self.us > 0 && self.at_ms + MEMORY_MS > now_ms
     }
+
+    /// The least time for which a request has been unanswered, by a clock of whole milliseconds.
+    fn silent_us(&self, now_ms: u64) -> u64 {
+        self.asked_ms
+            .map_or(0, |ms| now_ms.saturating_sub(ms + 1) * 1_000)
+    }
+}
+
+impl Score {
+    fn is_much_worse(self, other: Self) -> bool {
+        matches!((self, other), (Self::Known(own), Self::Known(other)) if own >= other + MUCH)
+    }
 }
 
 impl Peer {
+    fn times(&self, side: Side) -> &Times {
+        match side {
+            Side::Read => &self.reads,
+            Side::Write => &self.writes,
+        }
+    }
+
+    fn times_mut(&mut self, side: Side) -> &mut Times {
+        match side {
+            Side::Read => &mut self.reads,
+            Side::Write => &mut self.writes,
+        }
+    }
+
     fn score(&self, side: Side, now_ms: u64) -> Score {
-        let times = match side {
-            Side::Read => self.reads,
-            Side::Write => self.writes,
-        };
+        let times = self.times(side);
         if !times.are_known(now_ms) {
             return Score::Unknown;
         }
@@ -353,7 +415,13 @@ impl Peer {
         };
         // In 16ths of the work of an idle peer.
         let work = 16 + 16 * reported / REPORTED_FULL + 16 * self.under_way / OWN_FULL;
-        Score::Known((times.us.max(MICROS_MIN).saturating_mul(work) / 16).ilog2())
+        let silent_us = times.silent_us(now_ms);
+        let us = if silent_us > late_us(times.us) {
+            silent_us
+        } else {
+            times.us
+        };
+        Score::Known((us.max(MICROS_MIN).saturating_mul(work) / 16).ilog2())
     }
 }
 
@@ -405,14 +473,45 @@ mod tests {
     fn peer_is_marked_down_after_enough_abandoned_requests() {
         let mut peers = Peers::default();
         for _ in 0..9 {
-            peers.record_cancelled(NodeId(1), SLOW_MS * 100);
+            peers.record_cancelled(NodeId(1), 10, READ_OVERDUE_MS * 100);
         }
         assert!(!peers.is_down(NodeId(1)));
         answered(&mut peers, 1, 10, 300);
-        peers.record_cancelled(NodeId(1), SLOW_MS * 900);
+        peers.record_cancelled(NodeId(1), 10, READ_OVERDUE_MS * 900);
         assert!(!peers.is_down(NodeId(1)), "the peer has answered since");
-        peers.record_cancelled(NodeId(1), SLOW_MS * 100);
+        peers.record_cancelled(NodeId(1), 10, READ_OVERDUE_MS * 100);
         assert!(peers.is_down(NodeId(1)));
+    }
+
+    #[test]
+    fn much_slower_peer_loses_its_zones_preference_but_not_its_regions() {
+        let first = |own_us, distance_of_others| {
+            let mut peers = Peers::default();
+            for (node, us) in [(1, own_us), (2, 5_000), (3, 5_000)] {
+                answered(&mut peers, node, 10, us);
+            }
+            let mut nodes = [NodeId(1), NodeId(2), NodeId(3)];
+            let distance = |node: NodeId| if node.0 == 1 { 0 } else { distance_of_others };
+            peers.rank(Side::Read, &mut nodes, 20, 0, distance);
+            nodes[0] == NodeId(1)
+        };
+        assert!(first(15_000, 1));
+        assert!(!first(50_000, 1));
+        assert!(first(50_000, 2));
+    }
+
+    #[test]
+    fn silence_lowers_the_rank_until_the_request_ends() {
+        let mut peers = Peers::default();
+        answered(&mut peers, 1, 10, 300);
+        answered(&mut peers, 2, 10, 600);
+        peers.record_asked(Side::Read, NodeId(1), 10);
+        assert_eq!(rank(&peers, 12, 0)[0], 1);
+        assert_eq!(rank(&peers, 13, 0)[0], 2);
+        peers.record_ended(Side::Read, NodeId(1));
+        assert_eq!(rank(&peers, 13, 0)[0], 1);
+        (0..4).for_each(|_| peers.record_cancelled(NodeId(1), 13, 4_000));
+        assert_eq!(rank(&peers, 13, 0)[0], 2, "it keeps losing to its hedges");
     }
 
     #[test]
@@ -496,7 +595,7 @@ mod tests {
         let mut peers = Peers::default();
         let tries = |peers: &mut Peers, from_ms: u64, until_ms: u64| {
             (from_ms..until_ms)
-                .filter(|ms| peers.take_try(NodeId(1), *ms))
+                .filter(|ms| peers.take_probe(NodeId(1), *ms))
                 .count()
         };
         assert_eq!(tries(&mut peers, 0, 5_000), 5);

@@ -10,7 +10,7 @@
 
 use super::replies::Replies;
 use super::{Phase, Reading};
-use crate::attempts::ReplicaState;
+use crate::attempts::{FALLBACKS_FIRST, ReplicaState};
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -18,12 +18,10 @@ use annulet_protocol::message::{Answer, Read};
 
 /// The largest value that every replica returns. Only one replica returns a larger value.
 pub(crate) const DIGEST_BYTES: u32 = 4_096;
-/// The initial number of fallback candidates. It quadruples whenever they run out.
-const FALLBACKS: usize = 8;
 
 impl<S: Replies> Reading<S> {
     pub(super) fn is_available(&self) -> bool {
-        self.start.level == Level::Available
+        self.ctx.level == Level::Available
     }
 
     /// Whether enough have answered for the level.
@@ -41,7 +39,7 @@ impl<S: Replies> Reading<S> {
             .clone()
             .filter(|node| self.seen.has(*node))
             .count();
-        let open = fallbacks.filter(|node| self.counts(*node)).count();
+        let open = fallbacks.filter(|node| self.replicas.counts(*node)).count();
         let has_reply = answered > 0 || !self.seen.is_absent();
         let by_others = self.all_replicas_missing() && has_reply && !self.awaits_incoming_replica();
         (replica_answered || by_others) && answered >= missing.min(open)
@@ -69,7 +67,7 @@ impl<S: Replies> Reading<S> {
 
     /// Whether this node's answer is wanted now.
     pub(super) fn wants(&self, node: NodeId) -> bool {
-        let counts = |node| self.counts(node);
+        let counts = |node| self.replicas.counts(node);
         match self.phase {
             Phase::Ask if self.widened && !self.completed => true,
             Phase::Ask if !self.is_available() || self.completed => self.quorum.wants(node, counts),
@@ -77,10 +75,7 @@ impl<S: Replies> Reading<S> {
                 self.quorum.wants(node, counts) || self.all_replicas_missing()
             }
             Phase::Ask => self.fallbacks().filter(|node| counts(*node)).count() < self.missing(),
-            Phase::Fetch => {
-                let sources = &self.sources;
-                sources.contains(&node) && !sources.iter().any(|source| counts(*source))
-            }
+            Phase::Fetch => !self.replicas.any_counts(),
             Phase::Repair => self.repair.as_ref().is_some_and(|repair| {
                 let held = |node| repair.holders.contains(&node) || counts(node);
                 repair.stale.contains(&node) || !self.completed && repair.hold.wants(node, held)
@@ -91,24 +86,27 @@ impl<S: Replies> Reading<S> {
 
     /// Builds the read request for this node.
     pub(super) fn question(&mut self, node: NodeId) -> Read {
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let read = Read {
             hinted: !self.owned.contains(&node),
-            ..Read::new(bucket, self.start.key.clone())
+            ..Read::new(bucket, self.ctx.key.clone())
         };
         if self.phase == Phase::Ask && self.head_only {
             return Read {
                 head_only: true,
-                with_length: self.start.wants_length,
+                with_length: self.ctx.wants_length,
                 ..read
             };
         }
-        let whole =
-            self.phase == Phase::Fetch || !self.asked_whole.iter().any(|asked| self.counts(*asked));
+        let whole = self.phase == Phase::Fetch
+            || !self
+                .asked_whole
+                .iter()
+                .any(|asked| self.replicas.counts(*asked));
         if whole {
             self.asked_whole.push(node);
             return Read {
-                value_bytes_max: self.start.read_bytes_max,
+                value_bytes_max: self.ctx.read_bytes_max,
                 ..read
             };
         }
@@ -126,7 +124,7 @@ impl<S: Replies> Reading<S> {
         node: NodeId,
         answer: &Answer,
     ) -> bool {
-        if self.start.read_bytes_max.is_none() || !self.asked_whole.contains(&node) {
+        if self.ctx.read_bytes_max.is_none() || !self.asked_whole.contains(&node) {
             return false;
         }
         match answer {
@@ -140,7 +138,7 @@ impl<S: Replies> Reading<S> {
     }
 
     /// Adds fallback candidates if more replicas are missing than there are usable fallbacks.
-    pub(super) fn extend_fallbacks(&mut self, core: &Core) {
+    pub(super) fn extend_fallbacks(&mut self, core: &Core, now: Now) {
         let beyond = self.is_available() || self.widened;
         if !beyond || self.phase != Phase::Ask || self.completed {
             return;
@@ -153,91 +151,37 @@ impl<S: Replies> Reading<S> {
                 .owned
                 .iter()
                 .all(|node| self.replicas.is(*node, settled));
-        let needed = if beyond { FALLBACKS } else { self.missing() };
+        let needed = if beyond {
+            FALLBACKS_FIRST
+        } else {
+            self.missing()
+        };
         let usable = self
             .fallbacks()
             .filter(|node| !self.replicas.is(*node, lost));
-        let known = self.fallbacks().count();
-        // The view returned fewer than requested, so there are no more.
-        let exhausted = known < self.fallbacks_wanted.min(self.start.view.members.len());
-        if usable.count() >= needed || exhausted {
+        if usable.count() >= needed {
             return;
         }
-        self.fallbacks_wanted = (self.fallbacks_wanted * 4).max(FALLBACKS);
-        let view = &self.start.view;
-        let hash = self.start.hash;
-        let home = self.start.home.unwrap_or(0);
-        let most = self.fallbacks_wanted;
-        let found = self.start.replicas().fallbacks(view, hash, home, most);
-        let found = found.into_iter().filter(|node| !self.owned.contains(node));
-        let mut more: Vec<_> = found.skip(known).collect();
-        more.sort_by_key(|node| core.peers.is_down(*node));
-        self.replicas.add(more.iter().copied());
+        let mut more = self.fallback_list.more(core, &self.ctx);
+        more.retain(|node| !self.owned.contains(node));
+        self.replicas
+            .add(core, now, &self.ctx, more.iter().copied());
         self.order.extend(more);
-    }
-
-    /// Asks another replica in place of each that has exceeded the hedging delay.
-    pub(super) fn hedge(&mut self, core: &mut Core, now: Now) {
-        if self.next_hedge_ms().is_none_or(|at_ms| at_ms > now.mono_ms) {
-            return;
-        }
-        let idle = |node: &NodeId| self.replicas.is(*node, |state| state == ReplicaState::Idle);
-        // Only a replica that counts towards the quorum is a substitute.
-        let counted = |node: &&NodeId| self.quorum.wants(**node, |_| false);
-        let another = self.order.iter().filter(counted).any(idle);
-        if another && core.hedging.spend(now.mono_ms) {
-            core.counts.hedges += 1;
-            let late = |since_ms: u64, delay_ms: u64| since_ms + delay_ms <= now.mono_ms;
-            if let Some(delay_ms) = self.hedge_after_ms {
-                self.replicas
-                    .mark_slow_if(|since_ms| late(since_ms, delay_ms));
-            }
-        }
-        // Hedge only once. Longer delays are handled by `SLOW_MS`.
-        self.hedge_after_ms = None;
-    }
-
-    /// When to hedge.
-    pub(super) fn next_hedge_ms(&self) -> Option<u64> {
-        let delay_ms = self.hedge_after_ms?;
-        let asks = matches!(self.phase, Phase::Ask | Phase::Fetch) && !self.completed;
-        let first_ms = self.replicas.first_sent_ms().filter(|_| asks)?;
-        Some(first_ms + delay_ms)
-    }
-
-    /// Sets the hedging delay from the usual latency of the replicas asked first.
-    pub(super) fn learn_delay(&mut self, core: &Core) {
-        let most = self.replicas.set_suspect_after(core, &self.start);
-        let farthest = self.replicas.farthest(core);
-        self.hedge_after_ms = core.hedging.delay_ms(farthest, most);
-    }
-
-    /// Whether a node has replied, or is in flight and not slow.
-    pub(super) fn counts(&self, node: NodeId) -> bool {
-        self.replicas.is(node, |state| match state {
-            ReplicaState::Done => true,
-            ReplicaState::InFlight { slow, .. } => !slow,
-            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
-        })
     }
 
     /// The number of replicas that have failed or are slow.
     fn missing(&self) -> usize {
         let owned = self.owned.iter();
-        owned.filter(|node| self.is_missing(**node)).count()
-    }
-
-    fn is_missing(&self, node: NodeId) -> bool {
-        self.replicas.is(node, |state| match state {
-            ReplicaState::Lost | ReplicaState::Waiting { .. } => true,
-            ReplicaState::InFlight { slow, .. } => slow,
-            ReplicaState::Idle | ReplicaState::Done => false,
-        })
+        owned
+            .filter(|node| self.replicas.is_missing(**node))
+            .count()
     }
 
     /// Whether none of the current replicas responds.
     fn all_replicas_missing(&self) -> bool {
-        !self.quorum.is_possible(|node| self.is_missing(node))
+        !self
+            .quorum
+            .is_possible(|node| self.replicas.is_missing(node))
     }
 
     fn fallbacks(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {

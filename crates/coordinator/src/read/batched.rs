@@ -2,8 +2,8 @@
 //!
 //! [`BatchRead`]: crate::batch::read::BatchRead
 
-use super::Reading;
 use super::replies::Replies;
+use super::{Phase, Reading};
 use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::{Attempt, Effects};
@@ -16,15 +16,16 @@ impl<S: Replies> Reading<S> {
     pub(crate) fn resume_from_batch(
         mut self,
         core: &Core,
+        now: Now,
         order: &Nodes,
         asked: impl Iterator<Item = (NodeId, u64)>,
     ) -> Self {
         self.order.clone_from(order);
+        self.begin(core, now, Phase::Ask, order.clone());
         for (nth, (node, since_ms)) in asked.enumerate() {
             let attempt = self.replicas.sent(node, since_ms);
             debug_assert_eq!(attempt, Self::asked_attempt(nth));
         }
-        self.learn_delay(core);
         self
     }
 
@@ -56,7 +57,9 @@ impl<S: Replies> Reading<S> {
     pub(crate) fn check(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
         let mut effects = Effects::new();
         self.completed = true;
-        self.begin_check();
+        self.replicas.complete();
+        self.order.clone_from(&self.owned);
+        self.begin_check(core, now);
         self.advance(core, now, &mut effects);
         effects
     }

@@ -92,11 +92,9 @@ impl Replies for LwwReplies {
         node: NodeId,
         answer: Answer,
     ) -> Result<(), String> {
-        let ReplyContext {
-            core, now, start, ..
-        } = context;
-        let bucket = start.bucket().number;
-        let key = &start.key;
+        let ReplyContext { core, now, ctx, .. } = context;
+        let bucket = ctx.bucket().number;
+        let key = &ctx.key;
         let head = match answer {
             Answer::FoundLength(found) => {
                 self.lengths.push(*found);
@@ -141,7 +139,7 @@ impl Replies for LwwReplies {
         };
         let is_old = |head: &Head| head.version.stamp <= self.floor && self.floor.0 > 0;
         let head = match head.filter(|head| context.fetched && is_old(head)) {
-            Some(old) if start.replicas().contains(node) => {
+            Some(old) if ctx.replicas().contains(node) => {
                 self.confirmed = Some(Box::new(old.version));
                 head
             }
@@ -215,15 +213,15 @@ impl Replies for LwwReplies {
     }
 
     /// Writes the newest record, or only its header if the expired value was dropped.
-    fn repair(&self, start: &OpContext) -> Operation {
+    fn repair(&self, ctx: &OpContext) -> Operation {
         let record = self.record().cloned();
         let Some(head) = self.newest() else {
             // No replica has a record, so there is nothing to repair.
             return Operation::Unknown;
         };
         Operation::Write(Write {
-            bucket: start.bucket().number,
-            key: start.key.clone(),
+            bucket: ctx.bucket().number,
+            key: ctx.key.clone(),
             source: Source::Repair,
             gone: record.is_none(),
             record: record.unwrap_or_else(|| Record {
@@ -234,10 +232,10 @@ impl Replies for LwwReplies {
         })
     }
 
-    fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> ReadDone {
+    fn done(&self, core: &mut Core, now: Now, ctx: &OpContext, with_value: bool) -> ReadDone {
         let head = self.newest();
         if let Some(head) = &head {
-            core.clock.observe(start.hash, head.version.stamp, now);
+            core.clock.observe(ctx.hash, head.version.stamp, now);
         }
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();

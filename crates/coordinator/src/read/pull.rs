@@ -69,12 +69,12 @@ impl<S: Replies> Reading<S> {
     /// The message that repairs this replica.
     pub(super) fn repair_of(&self, node: NodeId) -> Operation {
         if !self.repair.as_ref().is_some_and(|repair| repair.pulls) {
-            return self.seen.repair(&self.start);
+            return self.seen.repair(&self.ctx);
         }
         let origins = self.seen.origins().into_iter();
         Operation::Pull(Pull {
-            bucket: self.start.bucket().number,
-            key: self.start.key.clone(),
+            bucket: self.ctx.bucket().number,
+            key: self.ctx.key.clone(),
             from: origins.filter(|origin| *origin != node).collect(),
         })
     }

@@ -34,9 +34,9 @@ impl<S: Replies> Reading<S> {
         }
         let has_replied = |node| self.seen.has(node) || recovering.contains(&node);
         let is_awaited =
-            |node| !has_replied(node) && self.counts(node) && !core.peers.is_down(node);
+            |node| !has_replied(node) && self.replicas.counts(node) && !core.peers.is_down(node);
         if self.may_miss
-            && self.start.view.evicts(self.start.bucket().number)
+            && self.ctx.view.evicts(self.ctx.bucket().number)
             && self.quorum.is_met(has_replied)
             && !self.order.iter().copied().any(is_awaited)
         {
@@ -60,22 +60,21 @@ impl<S: Replies> Reading<S> {
     /// When to give up a read that only waits for recovering replicas and for silent ones.
     pub(super) fn next_silent_ms(&self) -> Option<u64> {
         self.replicas.recovering().next()?;
-        let mut asked_ms = None;
+        let mut silent_ms = None;
         for replica in self
             .replicas
             .iter()
             .filter(|replica| !replica.is_recovering)
         {
             match replica.state {
-                ReplicaState::InFlight { since_ms, .. } => asked_ms = asked_ms.max(Some(since_ms)),
+                ReplicaState::InFlight { since_ms, .. } => {
+                    let wait_ms = WAIT_FACTOR * replica.waits.overdue_ms;
+                    silent_ms = silent_ms.max(Some(since_ms + wait_ms));
+                }
                 ReplicaState::Waiting { .. } => return None,
                 ReplicaState::Idle | ReplicaState::Done | ReplicaState::Lost => {}
             }
         }
-        let suspect_after_ms = WAIT_FACTOR * self.replicas.suspect_after_ms();
-        let is_asking = self.phase == Phase::Ask && !self.completed;
-        asked_ms
-            .filter(|_| is_asking)
-            .map(|ms| ms + suspect_after_ms)
+        silent_ms.filter(|_| self.phase == Phase::Ask && !self.completed)
     }
 }

@@ -16,7 +16,7 @@ pub struct ReplyContext<'a> {
     /// The current time.
     pub now: Now,
     /// The read.
-    pub start: &'a OpContext,
+    pub ctx: &'a OpContext,
     /// The node was asked for the whole record, with no size limit.
     pub whole: bool,
     /// The request belonged to the fetch phase.
@@ -79,8 +79,8 @@ pub trait Replies: Debug + Default {
     fn is_live(&self, core: &Core, now: Now) -> bool;
 
     /// The read repair message.
-    fn repair(&self, start: &OpContext) -> Operation;
+    fn repair(&self, ctx: &OpContext) -> Operation;
 
     /// The result. `with_value`: values are asked for.
-    fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> Self::Done;
+    fn done(&self, core: &mut Core, now: Now, ctx: &OpContext, with_value: bool) -> Self::Done;
 }

@@ -1,6 +1,7 @@
 //! Tests of a read of a key with replicas 1, 2 and 3; see [`testing`](crate::testing).
 
 use super::*;
+use crate::attempts::READ_OVERDUE_MS;
 use crate::testing::*;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::message::{Absent, RefusalKind};
@@ -17,8 +18,8 @@ mod tails;
 mod unready;
 
 fn read_by(mut core: Core, level: Level, head_only: bool) -> Rig<ReadOperation> {
-    let start = begin(&mut core, Side::Read, level);
-    let machine = ReadOperation::new(start, head_only).expect("a valid read");
+    let ctx = begin(&mut core, Side::Read, level);
+    let machine = ReadOperation::new(ctx, head_only).expect("a valid read");
     Rig::new(core, machine)
 }
 
@@ -131,7 +132,7 @@ fn slow_read_repair_is_also_sent_to_another_replica() {
     let third = third(&rig);
     rig.answer(nodes[0].0, found(9));
     rig.answer(nodes[1].0, ABSENT);
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert_eq!(rig.sent_since(3), [(third, "repair")]);
     rig.answer(third, WRITTEN);
     assert_eq!(
@@ -267,7 +268,7 @@ fn slow_replica_is_bypassed_but_its_late_answer_counts() {
     let nodes = asked(&rig);
     let third = third(&rig);
     rig.answer(nodes[0].0, found(5));
-    rig.pass(SLOW_MS - 1);
+    rig.pass(READ_OVERDUE_MS - 1);
     assert_eq!(rig.sent.len(), 2);
     rig.pass(1);
     assert_eq!(rig.sent_since(2), [(third, "digest")]);
@@ -423,10 +424,10 @@ fn consecutive_reads_stick_to_one_of_several_equal_replicas() {
     let mut core = core();
     core.in_a_row = 32;
     let mut first = |_| {
-        let start = begin(&mut core, Side::Read, Level::One);
-        let read = ReadOperation::new(start, false).expect("a valid read");
-        let mut replicas = read.order.clone();
-        core.rank(&read.start.op, &read.quorum, &mut replicas, NOW);
+        let ctx = begin(&mut core, Side::Read, Level::One);
+        let read = ReadOperation::new(ctx, false).expect("a valid read");
+        let mut replicas = read.owned.clone();
+        core.rank(Side::Read, &read.ctx.op, &read.quorum, &mut replicas, NOW);
         replicas[0]
     };
     let asked: Vec<NodeId> = (0..3_200).map(&mut first).collect();
@@ -485,8 +486,8 @@ fn local_read_in_a_region_without_replicas_yet_is_unavailable() {
     regions.push(RegionTable::new("b", 1, 4, [3]));
     regions.push(RegionTable::empty("", 1, 4, 1));
     let mut core = core_of(Arc::new(grows));
-    let start = begin(&mut core, Side::Read, Level::LocalQuorum);
-    let error = ReadOperation::new(start, false).expect_err("the region has no replica");
+    let ctx = begin(&mut core, Side::Read, Level::LocalQuorum);
+    let error = ReadOperation::new(ctx, false).expect_err("the region has no replica");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
 }
 

@@ -2,7 +2,7 @@
 //! [`testing`](crate::testing).
 
 use super::*;
-use crate::read::SLOW_MS;
+use crate::attempts::READ_OVERDUE_MS;
 use crate::testing::*;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
@@ -22,8 +22,8 @@ fn scan(level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
 }
 
 fn scan_of(mut core: Core, level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
-    let start = core.begin_scan(NOW, "b", Some(level), TIMEOUT_MS);
-    let machine = ScanOperation::new(start.expect("a valid call"), after, limits);
+    let ctx = core.begin_scan(NOW, "b", Some(level), TIMEOUT_MS);
+    let machine = ScanOperation::new(ctx.expect("a valid call"), after, limits);
     Rig::new(core, machine.expect("a valid scan"))
 }
 
@@ -189,10 +189,10 @@ fn page_ending_in_another_bucket_returns_a_cursor_of_this_bucket() {
 
 #[test]
 fn a_cursor_of_another_bucket_is_refused() {
-    let start = core().begin_scan(NOW, "b", None, TIMEOUT_MS);
-    let start = start.expect("a valid call");
+    let ctx = core().begin_scan(NOW, "b", None, TIMEOUT_MS);
+    let ctx = ctx.expect("a valid call");
     let cursor = storage_key(KeyHash(7), BUCKET + 1, b"a");
-    let error = ScanOperation::new(start, cursor, LIMITS).expect_err("the scan would skip keys");
+    let error = ScanOperation::new(ctx, cursor, LIMITS).expect_err("the scan would skip keys");
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
 }
 
@@ -214,7 +214,7 @@ fn failed_or_slow_replica_is_replaced_by_another() {
     assert_eq!(names(&done(&rig).entries), ["a"]);
 
     let mut rig = all();
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 3);
     rig.pass(TIMEOUT_MS);
     let error = rig.done.clone().expect("a result").expect_err("a failure");
@@ -224,9 +224,9 @@ fn failed_or_slow_replica_is_replaced_by_another() {
 #[test]
 fn stall_timeout_adapts_to_high_latency_replicas() {
     let mut core = core();
-    (0..64).for_each(|_| core.hedging.record_answer(0, 150_000));
+    crate::testing::record_latency(&mut core, 150_000);
     let mut rig = scan_of(core, Level::Quorum, Bytes::new(), LIMITS);
-    rig.pass(3 * SLOW_MS);
+    rig.pass(3 * READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 2);
 }
 
@@ -237,7 +237,7 @@ fn replicas_sending_a_large_page_get_extra_time() {
         let from = (send.node, send.attempt);
         rig.machine.handle_arrival(rig.now, from, 1_000_000);
     }
-    rig.pass(3 * SLOW_MS);
+    rig.pass(3 * READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 2);
 }
 
@@ -289,10 +289,10 @@ fn scan_walks_the_token_ranges_to_the_end_of_the_ring() {
     let mut core = core_of(wide_view());
     let mut after = Bytes::new();
     for token_range in 0..2 {
-        let start = core
+        let ctx = core
             .begin_scan(NOW, "b", None, TIMEOUT_MS)
             .expect("a valid call");
-        let machine = ScanOperation::new(start, after, LIMITS).expect("a valid scan");
+        let machine = ScanOperation::new(ctx, after, LIMITS).expect("a valid scan");
         let mut rig = Rig::new(core, machine);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
         for node in nodes {
@@ -397,8 +397,8 @@ fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
         ..Token::default()
     });
     let mut core = core();
-    let start = core.begin_scan(NOW, "b", Some(Level::One), TIMEOUT_MS);
-    let machine = ScanOperation::new(start.expect("a valid call"), Bytes::new(), LIMITS);
+    let ctx = core.begin_scan(NOW, "b", Some(Level::One), TIMEOUT_MS);
+    let machine = ScanOperation::new(ctx.expect("a valid call"), Bytes::new(), LIMITS);
     let machine = machine.and_then(|machine| machine.in_session(&session));
     Rig::new(core, machine.expect("a valid scan"))
 }

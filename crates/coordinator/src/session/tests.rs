@@ -173,8 +173,8 @@ fn write_timestamp_exceeds_the_version_that_the_session_saw() {
     let mut core = core();
     session.advance_clock(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 300);
-    let start = crate::testing::begin(&mut core, annulet_ring::quorum::Side::Write, Level::One);
-    let of = |hash| start.of_key(0, start.key.clone(), KeyHash(hash));
+    let ctx = crate::testing::begin(&mut core, annulet_ring::quorum::Side::Write, Level::One);
+    let of = |hash| ctx.of_key(0, ctx.key.clone(), KeyHash(hash));
     let stamp = core.next_stamp_after(&of(1), session.floor(KeyHash(1)), NOW);
     assert!(stamp > Stamp::at(WALL_MS + 600), "{stamp:?}");
     let other = core.next_stamp_after(&of(3), session.floor(KeyHash(3)), NOW);

@@ -24,13 +24,13 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// `InvalidInput` if the context is not this key's, or the level needs more replicas than exist.
-pub fn under(start: OpContext, context: Bytes) -> Result<WriteOperation> {
+pub fn under(ctx: OpContext, context: Bytes) -> Result<WriteOperation> {
     let refuse = |why: String| {
         let error = Error::new(ErrorKind::InvalidInput, why);
         error.with_outcome(Outcome::NotApplied)
     };
-    check_context(&start, &context).map_err(refuse)?;
-    WriteOperation::merge(start, context, 0)
+    check_context(&ctx, &context).map_err(refuse)?;
+    WriteOperation::merge(ctx, context, 0)
 }
 
 /// A delete of whatever a read finds.
@@ -49,7 +49,7 @@ pub struct DeleteDone {
 #[derive(Debug)]
 pub struct Deleting {
     /// The context of the write phase.
-    start: OpContext,
+    ctx: OpContext,
     /// What the session has seen of the key.
     seen: Siblings,
     context: Bytes,
@@ -61,12 +61,12 @@ impl Sequence<Deleting> {
     ///
     /// # Errors
     /// `InvalidInput` if the level needs more replicas than exist.
-    pub fn delete(start: OpContext, floor: Option<Known>) -> Result<Self> {
+    pub fn delete(ctx: OpContext, floor: Option<Known>) -> Result<Self> {
         let refuse = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let reading = before_overwrite(&start).map_err(refuse)?;
+        let reading = before_overwrite(&ctx).map_err(refuse)?;
         let read = SiblingsRead::new(reading, true).map_err(refuse)?;
         let deleting = Deleting {
-            start,
+            ctx,
             seen: match floor {
                 Some(Known::Siblings(seen)) => seen,
                 Some(Known::Version(_) | Known::Register(_)) | None => Siblings::default(),
@@ -96,7 +96,7 @@ impl Link for Deleting {
         };
         let both = shown.record.merge(&self.seen);
         let context = both.context();
-        self.context = context.seal(self.start.bucket().number, &self.start.key);
+        self.context = context.seal(self.ctx.bucket().number, &self.ctx.key);
         let nothing = shown.record.iter().len() == 0 && self.seen.iter().len() == 0;
         if nothing && both.agrees(&shown.record) {
             // The replicas already have every delete that the session has seen.
@@ -105,14 +105,14 @@ impl Link for Deleting {
                 found: false,
             }));
         }
-        let mut start = self.start.clone();
+        let mut ctx = self.ctx.clone();
         if let Some(view) = view
-            && view.ordinal() > start.view.ordinal()
-            && !start.move_to(view, core.home())
+            && view.ordinal() > ctx.view.ordinal()
+            && !ctx.move_to(view, core.home())
         {
-            return refuse(start.bucket_deleted());
+            return refuse(ctx.bucket_deleted());
         }
-        match WriteOperation::merge(start, self.context.clone(), ROUND) {
+        match WriteOperation::merge(ctx, self.context.clone(), ROUND) {
             Ok(mut write) => {
                 let effects = write.start(core, now);
                 Joined::Second(write, effects)

@@ -9,7 +9,7 @@
 //! attempts yield one sibling. At level `available`, a fallback node assigns the dot if no replica
 //! can.
 
-use crate::attempts::{ReplicaState, Replicas, travel_ms};
+use crate::attempts::{FallbackList, Plan, ReplicaState, Replicas};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::lww::write::{WriteDone, WriteOperation, may_have_arrived};
@@ -28,13 +28,6 @@ use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use std::sync::Arc;
-
-/// How long to wait for the coordinating replica before asking another.
-const ASSIGN_DOT_MS: u64 = 250;
-/// As `ASSIGN_DOT_MS`, at level `available`.
-const FALL_BACK_AFTER_MS: u64 = 50;
-/// The initial number of fallback candidates.
-const FALLBACKS: usize = 8;
 
 /// A put.
 pub type SiblingsPut = Sequence<Putting>;
@@ -56,7 +49,7 @@ pub struct PutDone {
 /// The [`Link`] from assigning a value's dot to replicating its record.
 #[derive(Debug)]
 pub struct Putting {
-    start: OpContext,
+    ctx: OpContext,
     done: Option<PutDone>,
 }
 
@@ -66,31 +59,31 @@ impl Sequence<Putting> {
     /// # Errors
     /// `InvalidInput` if the value is too long or invalid for the bucket's merge, the context is
     /// not this key's, or the level needs more replicas than exist.
-    pub fn put(start: OpContext, write: Write, context: Bytes) -> Result<Self> {
+    pub fn put(ctx: OpContext, write: Write, context: Bytes) -> Result<Self> {
         let refuse = |why: String| {
             let error = Error::new(ErrorKind::InvalidInput, why);
             error.with_outcome(Outcome::NotApplied)
         };
-        let most = start.view.value_bytes_max as usize;
+        let most = ctx.view.value_bytes_max as usize;
         let length = write.value.len();
         if length > most {
             return Err(refuse(format!(
                 "the value is {length} bytes long: the limit is {most} bytes"
             )));
         }
-        check_context(&start, &context).map_err(refuse)?;
-        check_merge(&start, &write).map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        let assign = AssignDotOperation::new(start.clone(), write, context)?;
-        Ok(Self::new(Putting { start, done: None }, assign))
+        check_context(&ctx, &context).map_err(refuse)?;
+        check_merge(&ctx, &write).map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+        let assign = AssignDotOperation::new(ctx.clone(), write, context)?;
+        Ok(Self::new(Putting { ctx, done: None }, assign))
     }
 }
 
 /// Rejects a context that is corrupt or belongs to another key.
-pub(super) fn check_context(start: &OpContext, context: &[u8]) -> std::result::Result<(), String> {
+pub(super) fn check_context(ctx: &OpContext, context: &[u8]) -> std::result::Result<(), String> {
     if context.is_empty() {
         return Ok(());
     }
-    match check_seal(start.bucket().number, &start.key, context) {
+    match check_seal(ctx.bucket().number, &ctx.key, context) {
         Ok(_) => Ok(()),
         Err(error) => Err(format!(
             "the context does not belong to this key: pass the context that a read of the key \
@@ -101,8 +94,8 @@ pub(super) fn check_context(start: &OpContext, context: &[u8]) -> std::result::R
 
 /// Rejects a value that the bucket's merge cannot parse. It would prevent merging the key's other
 /// siblings, and a read-modify-write of the one value returned would then drop them.
-fn check_merge(start: &OpContext, write: &Write) -> Result<()> {
-    let Some(merge) = start.bucket().merge else {
+fn check_merge(ctx: &OpContext, write: &Write) -> Result<()> {
+    let Some(merge) = ctx.bucket().merge else {
         return Ok(());
     };
     let alone = Sibling {
@@ -134,16 +127,16 @@ impl Link for Putting {
         };
         let unknown = |error: Error| Joined::Over(Err(error.with_outcome(Outcome::Unknown)));
         if let Some(view) = view
-            && view.ordinal() > self.start.view.ordinal()
-            && !self.start.move_to(view, core.home())
+            && view.ordinal() > self.ctx.view.ordinal()
+            && !self.ctx.move_to(view, core.home())
         {
-            return unknown(self.start.bucket_deleted());
+            return unknown(self.ctx.bucket_deleted());
         }
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let put = record.sibling(&op);
         let siblings = record.iter().len();
         let alone = siblings == 1 && put.is_some();
-        let context = || record.context().seal(bucket, &self.start.key);
+        let context = || record.context().seal(bucket, &self.ctx.key);
         let context = (alone || fault!(core, SiblingsHidden)).then(context);
         let assigned = put.into_iter().flat_map(|put| &put.dots).map(|m| m.dot);
         let assigned = assigned.filter(|dot| dot.actor.node == assigner).max();
@@ -152,18 +145,18 @@ impl Link for Putting {
         let own_value = fault!(core, DotAlone).then(|| record.only(&op));
         #[cfg(feature = "faults")]
         let replicated = own_value.as_ref().unwrap_or(replicated);
-        let sealed = replicated.seal(bucket, &self.start.key);
+        let sealed = replicated.seal(bucket, &self.ctx.key);
         let done = PutDone {
             context,
             siblings,
             record,
             replicas: 0,
         };
-        let mut replication = match WriteOperation::merge(self.start.clone(), sealed, ROUND) {
+        let mut replication = match WriteOperation::merge(self.ctx.clone(), sealed, ROUND) {
             Ok(replication) => replication,
             Err(error) => return unknown(error),
         };
-        let owned = self.start.replicas().contains(assigner);
+        let owned = self.ctx.replicas().contains(assigner);
         let effects = replication.start_replication(core, now, assigner, assigned);
         if owned {
             self.done = Some(done);
@@ -200,123 +193,83 @@ pub struct AssignDotDone {
 /// The first phase of a put, in which one node stores the value under a new dot.
 #[derive(Debug)]
 pub struct AssignDotOperation {
-    start: OpContext,
+    ctx: OpContext,
     write: Write,
     context: Bytes,
     quorum: Quorum,
     owned: Nodes,
     /// Replicas, then at level `available` fallbacks, in the order to ask them.
-    order: Nodes,
     assigners: Replicas,
     /// Nodes that may have stored the value without acknowledging it.
     doubtful: Nodes,
-    /// The number of fallbacks requested from the view.
-    fallbacks: usize,
+    fallbacks: FallbackList,
     completed: bool,
 }
 
 const NOBODY: &str = "no replica acknowledged the write";
 
 impl AssignDotOperation {
-    fn new(start: OpContext, write: Write, context: Bytes) -> Result<Self> {
-        let replicas = start.replicas();
-        let quorum = start
+    fn new(ctx: OpContext, write: Write, context: Bytes) -> Result<Self> {
+        let replicas = ctx.replicas();
+        let quorum = ctx
             .quorum(Side::Write, &replicas)
             .map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let owned: Nodes = replicas.all().collect();
         Ok(Self {
-            assigners: Replicas::new(replicas.all()),
-            order: owned.clone(),
+            assigners: Replicas::default(),
             owned,
             quorum,
-            start,
+            ctx,
             write,
             context,
             doubtful: Nodes::new(),
-            fallbacks: 0,
+            fallbacks: FallbackList::default(),
             completed: false,
         })
     }
 
     fn is_available(&self) -> bool {
-        self.start.level == Level::Available
-    }
-
-    fn suspect_after_ms(&self) -> u64 {
-        // At `available`, leave as much time for the fallbacks as for all replicas in turn.
-        let (least_ms, turns) = if self.is_available() {
-            (FALL_BACK_AFTER_MS, 2 * self.start.replicas().count())
-        } else {
-            (ASSIGN_DOT_MS, 3)
-        };
-        let suspect_after_ms = least_ms + travel_ms(self.write.value.len());
-        suspect_after_ms
-            .min(self.start.timeout_ms / turns as u64)
-            .max(1)
+        self.ctx.level == Level::Available
     }
 
     /// Ranks the replicas. In a joint configuration, one in both sets is preferred at every level:
     /// it counts in both quorums, and keeps an outgoing replica out of the version vector.
-    fn rank(&mut self, core: &Core, now: Now) {
-        let replicas = self.start.replicas();
-        let one_of_each = self.start.quorum_at(Level::One, Side::Write, &replicas);
+    fn begin(&mut self, core: &Core, now: Now) {
+        let replicas = self.ctx.replicas();
+        // At `available`, leave as much time for the fallbacks as for all replicas in turn.
+        let (plan, turns) = if self.is_available() {
+            (Plan::AVAILABLE, 2 * replicas.count())
+        } else {
+            (Plan::ASSIGN_DOT, 3)
+        };
+        let plan = plan.sending(self.write.value.len());
+        self.assigners
+            .begin(core, now, &self.ctx, plan, replicas.all());
+        self.assigners
+            .hurry(Some((self.ctx.timeout_ms / turns as u64).max(1)));
+        let one_of_each = self.ctx.quorum_at(Level::One, Side::Write, &replicas);
         let quorum = one_of_each.as_ref().unwrap_or(&self.quorum);
-        core.rank(&self.start.op, quorum, &mut self.order, now);
+        self.assigners.rank(core, now, &self.ctx, quorum);
     }
 
     /// Asks the next node, unless a request is in flight and not slow.
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<AssignDotDone>) {
-        if self.completed {
+        if self.completed || self.assigners.any_counts() {
             return;
         }
-        let prompt = |state| matches!(state, ReplicaState::InFlight { slow: false, .. });
-        if self
-            .order
-            .iter()
-            .any(|node| self.assigners.is(*node, prompt))
-        {
-            return;
+        if self.is_available() && self.assigners.next(|_| true).is_none() {
+            let more = self.fallbacks.more(core, &self.ctx);
+            self.assigners.add(core, now, &self.ctx, more);
         }
-        let idle = |node: &NodeId| {
-            self.assigners
-                .is(*node, |state| state == ReplicaState::Idle)
-        };
-        let mut next = self.order.iter().copied().find(idle);
-        if next.is_none() && self.is_available() {
-            self.fall_back(core);
-            let idle = |node: &NodeId| {
-                self.assigners
-                    .is(*node, |state| state == ReplicaState::Idle)
-            };
-            next = self.order.iter().copied().find(idle);
-        }
+        let next = self.assigners.next(|_| true);
         let is_refused = self.assigners.is_refused_by_all_reachable(core);
         if let Some(node) = next.filter(|_| !is_refused) {
             return self.send(core, node, now, effects);
         }
-        if is_refused || !self.assigners.any_in_flight() && !self.assigners.any_waiting() {
+        if is_refused || self.assigners.is_stuck() {
             let error = self.assigners.failure(NOBODY);
             self.fail(error, effects);
         }
-    }
-
-    /// Adds the next few fallbacks. The first usually succeeds.
-    fn fall_back(&mut self, core: &Core) {
-        if self.fallbacks >= self.start.view.members.len() {
-            return;
-        }
-        self.fallbacks = (self.fallbacks * 4).max(FALLBACKS);
-        let view = &self.start.view;
-        let hash = self.start.hash;
-        let home = self.start.home.unwrap_or(0);
-        let mut more = self
-            .start
-            .replicas()
-            .fallbacks(view, hash, home, self.fallbacks);
-        more.retain(|node| !self.order.contains(node));
-        more.sort_by_key(|node| core.peers.is_down(*node));
-        self.assigners.add(more.iter().copied());
-        self.order.extend(more);
     }
 
     fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<AssignDotDone>) {
@@ -332,21 +285,21 @@ impl AssignDotOperation {
         let mut write = self.write.clone();
         if again && fault!(core, OpIdForgotten) {
             write.op.sequence += 1 << 40;
-            let bucket = self.start.bucket().number;
+            let bucket = self.ctx.bucket().number;
             let value = write.value;
             let expires_at_ms = write.expires_at_ms;
-            write = Write::seal(bucket, &self.start.key, write.op, value, expires_at_ms);
+            write = Write::seal(bucket, &self.ctx.key, write.op, value, expires_at_ms);
         }
         let operation = Operation::AssignDot(AssignDot {
-            bucket: self.start.bucket().number,
-            key: self.start.key.clone(),
+            bucket: self.ctx.bucket().number,
+            key: self.ctx.key.clone(),
             context: self.context.clone(),
             write,
             again,
             replicas,
         });
         let attempt = self.assigners.sent(node, now.mono_ms);
-        let send = self.start.send(node, attempt, now, operation);
+        let send = self.ctx.send(node, attempt, now, operation);
         effects.push(Effect::Send(send));
     }
 
@@ -360,9 +313,9 @@ impl AssignDotOperation {
             return self.fail(error, effects);
         }
         op.first_sent_ms = closed.millis() + 1;
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let value = self.write.value.clone();
-        self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
+        self.write = Write::seal(bucket, &self.ctx.key, op, value, self.write.expires_at_ms);
         self.assigners.set(node, ReplicaState::Idle);
     }
 
@@ -373,8 +326,8 @@ impl AssignDotOperation {
     }
 
     fn take(&mut self, node: NodeId, assigned: &DotAssigned, effects: &mut Effects<AssignDotDone>) {
-        let bucket = self.start.bucket().number;
-        let key = &self.start.key;
+        let bucket = self.ctx.bucket().number;
+        let key = &self.ctx.key;
         self.assigners.set(node, ReplicaState::Done);
         let record = match Siblings::unseal(bucket, key, &assigned.record) {
             Ok(record) => record,
@@ -422,12 +375,8 @@ impl Coordinator for AssignDotOperation {
         if self.is_finished() {
             return None;
         }
-        let slow = self.assigners.next_slow_ms(self.suspect_after_ms());
-        let soonest = [slow, self.assigners.next_wake_ms()]
-            .into_iter()
-            .flatten()
-            .min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+        let soonest = self.assigners.next_wake_ms();
+        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
@@ -439,7 +388,7 @@ impl Coordinator for AssignDotOperation {
         let class = Class::of_value(self.write.value.len());
         if let Err(error) = core.admit(
             now,
-            &self.start,
+            &self.ctx,
             class,
             &self.quorum,
             self.owned.iter().copied(),
@@ -447,7 +396,7 @@ impl Coordinator for AssignDotOperation {
             self.fail(error, &mut effects);
             return effects;
         }
-        self.rank(core, now);
+        self.begin(core, now);
         self.advance(core, now, &mut effects);
         effects
     }
@@ -465,14 +414,16 @@ impl Coordinator for AssignDotOperation {
         if self.completed || !self.assigners.expects(node, attempt) {
             return effects;
         }
+        effects.extend(self.assigners.handle_failure(
+            core,
+            now,
+            &self.ctx,
+            (node, epoch),
+            &response,
+        ));
         match response {
             Ok(Answer::DotAssigned(assigned)) => self.take(node, &assigned, &mut effects),
             Ok(Answer::Refused(refusal)) => {
-                let epoch = epoch.unwrap_or(0);
-                let newer = self
-                    .assigners
-                    .refused(core, now, &self.start, node, &refusal, epoch);
-                effects.extend(newer.map(Effect::NeedView));
                 if let Some(closed) = refusal.closed {
                     self.restamp(node, closed, &mut effects);
                 }
@@ -495,8 +446,6 @@ impl Coordinator for AssignDotOperation {
                 if may_have_arrived(&failure) && !fault!(core, OutcomeGuessed) {
                     self.doubtful.push(node);
                 }
-                self.assigners
-                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -510,21 +459,21 @@ impl Coordinator for AssignDotOperation {
         view: &Arc<View>,
     ) -> Effects<AssignDotDone> {
         let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
+        let epoch = self.ctx.view.ordinal();
         if view.ordinal() <= epoch || self.completed {
             return effects;
         }
-        if !self.assigners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.assigners.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
             return effects;
         }
         let outstanding = self.assigners.outstanding().map(|(node, _)| node);
         self.doubtful.extend(outstanding);
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
+        if !self.ctx.move_to(view, core.home()) {
+            self.fail(self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
-        let replicas = self.start.replicas();
-        match self.start.quorum(Side::Write, &replicas) {
+        let replicas = self.ctx.replicas();
+        match self.ctx.quorum(Side::Write, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
@@ -532,10 +481,8 @@ impl Coordinator for AssignDotOperation {
             }
         }
         self.owned = replicas.all().collect();
-        self.order = self.owned.clone();
-        self.fallbacks = 0;
-        self.assigners.restart(replicas.all());
-        self.rank(core, now);
+        self.fallbacks = FallbackList::default();
+        self.begin(core, now);
         self.advance(core, now, &mut effects);
         effects
     }
@@ -545,21 +492,12 @@ impl Coordinator for AssignDotOperation {
         if self.completed {
             return effects;
         }
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             let error = self.assigners.timeout(NOBODY);
             self.fail(error, &mut effects);
             return effects;
         }
-        for node in self
-            .assigners
-            .mark_slow(now.mono_ms, self.suspect_after_ms())
-        {
-            core.record_failure(node);
-        }
-        for node in self.assigners.due(now.mono_ms) {
-            // Idle again: it is asked if no other request is in flight.
-            self.assigners.set(node, ReplicaState::Idle);
-        }
+        self.assigners.handle_timer(core, now, &self.quorum);
         self.advance(core, now, &mut effects);
         effects
     }

@@ -38,8 +38,8 @@ pub struct SiblingsDone {
 
 impl SiblingsDone {
     /// Builds a read's result from a record.
-    pub fn of(record: Siblings, start: &OpContext, judged_ms: u64, with_values: bool) -> Self {
-        let bucket = start.bucket();
+    pub fn of(record: Siblings, ctx: &OpContext, judged_ms: u64, with_values: bool) -> Self {
+        let bucket = ctx.bucket();
         let lives = |one: &&Sibling| !one.write.is_expired(judged_ms);
         let live = record.iter().any(|one| lives(&one));
         let values: Vec<_> = if with_values {
@@ -50,7 +50,7 @@ impl SiblingsDone {
         let merged = bucket.merge.filter(|_| values.len() > 1);
         let merged = merged.and_then(|merge| merge.apply(&values).ok().flatten());
         Self {
-            context: record.context().seal(bucket.number, &start.key),
+            context: record.context().seal(bucket.number, &ctx.key),
             record,
             values,
             merged,
@@ -103,8 +103,8 @@ impl Replies for Records {
         node: NodeId,
         answer: Answer,
     ) -> Result<(), String> {
-        let bucket = context.start.bucket().number;
-        let key = &context.start.key;
+        let bucket = context.ctx.bucket().number;
+        let key = &context.ctx.key;
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
@@ -211,20 +211,20 @@ impl Replies for Records {
         merged.iter().any(|one| !one.write.is_expired(judged_ms))
     }
 
-    fn repair(&self, start: &OpContext) -> Operation {
-        let bucket = start.bucket().number;
+    fn repair(&self, ctx: &OpContext) -> Operation {
+        let bucket = ctx.bucket().number;
         Operation::Merge(Merge {
             bucket,
-            key: start.key.clone(),
+            key: ctx.key.clone(),
             source: Source::Repair,
-            record: self.merged().seal(bucket, &start.key),
+            record: self.merged().seal(bucket, &ctx.key),
             replicas: Vec::new(),
             forward: false,
         })
     }
 
-    fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> SiblingsDone {
-        SiblingsDone::of(self.merged(), start, core.judged_ms(now), with_value)
+    fn done(&self, core: &mut Core, now: Now, ctx: &OpContext, with_value: bool) -> SiblingsDone {
+        SiblingsDone::of(self.merged(), ctx, core.judged_ms(now), with_value)
     }
 }
 
@@ -233,12 +233,12 @@ impl Replies for Records {
 ///
 /// # Errors
 /// `InvalidInput` if the write's level needs more replicas than exist.
-pub(super) fn before_overwrite(start: &OpContext) -> crate::error::Result<OpContext> {
-    let replicas = start.replicas();
-    start.quorum(Side::Write, &replicas)?;
-    Ok(start.at(match start.level {
-        Level::All | Level::EachQuorum => start.level,
-        Level::Explicit { read, .. } if usize::from(read) > replicas.count() / 2 => start.level,
+pub(super) fn before_overwrite(ctx: &OpContext) -> crate::error::Result<OpContext> {
+    let replicas = ctx.replicas();
+    ctx.quorum(Side::Write, &replicas)?;
+    Ok(ctx.at(match ctx.level {
+        Level::All | Level::EachQuorum => ctx.level,
+        Level::Explicit { read, .. } if usize::from(read) > replicas.count() / 2 => ctx.level,
         Level::Explicit { .. }
         | Level::One
         | Level::Quorum

@@ -43,10 +43,10 @@ pub fn missing<'a>(hint: &'a Siblings, held: &Siblings, merge: Option<Merge>) ->
 ///
 /// # Errors
 /// `InvalidInput` if the level needs more replicas than the key has.
-pub fn closing(start: OpContext, hint: &Siblings, held: &Siblings) -> Result<WriteOperation> {
+pub fn closing(ctx: OpContext, hint: &Siblings, held: &Siblings) -> Result<WriteOperation> {
     let rest = hint.filtered(|one| held.has_done(&one.write.op));
-    let rest = rest.seal(start.bucket().number, &start.key);
-    WriteOperation::merge(start, rest, 0)
+    let rest = rest.seal(ctx.bucket().number, &ctx.key);
+    WriteOperation::merge(ctx, rest, 0)
 }
 
 fn dots(sibling: &Sibling) -> impl Iterator<Item = Dot> {

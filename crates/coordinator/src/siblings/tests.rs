@@ -95,8 +95,8 @@ const ABSENT: Answer = Answer::Absent(Absent { floor: Stamp(0) });
 
 fn reading(level: Level, merge: Option<Merge>, head_only: bool) -> Rig<SiblingsRead> {
     let mut core = siblings_core(false, merge);
-    let start = begin(&mut core, Side::Read, level);
-    let machine = SiblingsRead::new(start, head_only).expect("a valid read");
+    let ctx = begin(&mut core, Side::Read, level);
+    let machine = SiblingsRead::new(ctx, head_only).expect("a valid read");
     Rig::new(core, machine)
 }
 
@@ -105,16 +105,16 @@ fn putting(level: Level, wide: bool, context: Bytes) -> Rig<SiblingsPut> {
 }
 
 fn putting_by(mut core: Core, level: Level, context: Bytes) -> Rig<SiblingsPut> {
-    let start = begin(&mut core, Side::Write, level);
-    let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
-    let machine = SiblingsPut::put(start, write, context).expect("a valid put");
+    let ctx = begin(&mut core, Side::Write, level);
+    let write = Write::seal(BUCKET, KEY, ctx.op, "mine".into(), None);
+    let machine = SiblingsPut::put(ctx, write, context).expect("a valid put");
     Rig::new(core, machine)
 }
 
 fn deleting(level: Level) -> Rig<SiblingsDelete> {
     let mut core = siblings_core(false, None);
-    let start = begin(&mut core, Side::Write, level);
-    let machine = SiblingsDelete::delete(start, None).expect("a valid delete");
+    let ctx = begin(&mut core, Side::Write, level);
+    let machine = SiblingsDelete::delete(ctx, None).expect("a valid delete");
     Rig::new(core, machine)
 }
 
@@ -399,9 +399,9 @@ fn put_returns_a_context_when_its_value_is_the_only_sibling() {
 fn large_put_waits_longer_before_trying_another_replica() {
     for (length, asked) in [(1, 2), (10_000, 1)] {
         let mut core = siblings_core(false, None);
-        let start = begin(&mut core, Side::Write, Level::Quorum);
-        let write = Write::seal(BUCKET, KEY, start.op, vec![7; length].into(), None);
-        let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a valid put");
+        let ctx = begin(&mut core, Side::Write, Level::Quorum);
+        let write = Write::seal(BUCKET, KEY, ctx.op, vec![7; length].into(), None);
+        let machine = SiblingsPut::put(ctx, write, Bytes::new()).expect("a valid put");
         let mut rig = Rig::new(core, machine);
         rig.pass(252);
         assert_eq!(rig.sent.len(), asked, "{length} bytes");
@@ -530,10 +530,10 @@ fn available_put_succeeds_on_any_reachable_node() {
 #[test]
 fn put_with_a_tiny_timeout_still_waits_before_failing_over() {
     let mut core = siblings_core(true, None);
-    let mut start = begin(&mut core, Side::Write, Level::Available);
-    start.timeout_ms = 5;
-    let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
-    let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a valid put");
+    let mut ctx = begin(&mut core, Side::Write, Level::Available);
+    ctx.timeout_ms = 5;
+    let write = Write::seal(BUCKET, KEY, ctx.op, "mine".into(), None);
+    let machine = SiblingsPut::put(ctx, write, Bytes::new()).expect("a valid put");
     let rig = Rig::new(core, machine);
     assert!(rig.machine.next_wake_ms() > Some(rig.now.mono_ms));
 }
@@ -586,8 +586,8 @@ fn joint_delete_needs_a_quorum_of_both_replica_sets() {
     let seen = record(&[(1, "a")]).context().seal(BUCKET, KEY);
     for (level, [one, other]) in BY_BOTH_LISTS {
         let mut core = joint_core(Mode::Siblings);
-        let start = begin(&mut core, Side::Write, level);
-        let delete = super::delete::under(start, seen.clone()).expect("a valid delete");
+        let ctx = begin(&mut core, Side::Write, level);
+        let delete = super::delete::under(ctx, seen.clone()).expect("a valid delete");
         let mut rig = Rig::new(core, delete);
         rig.answer(1, WRITTEN);
         rig.answer(one, WRITTEN);
@@ -670,9 +670,9 @@ fn session_delete_covers_seen_siblings_that_the_replicas_lack() {
         (record(&[(2, "b")]), bare(&record(&[(2, "b")]))),
     ] {
         let mut core = siblings_core(false, None);
-        let start = begin(&mut core, Side::Write, Level::Quorum);
+        let ctx = begin(&mut core, Side::Write, Level::Quorum);
         let seen = Some(Known::Siblings(lost.bare()));
-        let delete = SiblingsDelete::delete(start, seen).expect("a valid delete");
+        let delete = SiblingsDelete::delete(ctx, seen).expect("a valid delete");
         let mut rig = Rig::new(core, delete);
         for at in 0..2 {
             rig.answer(rig.sent[at].node.0, answer.clone());
@@ -697,13 +697,13 @@ fn a_context_of_another_key_is_refused_before_anything_is_sent() {
     let mut core = siblings_core(false, None);
     let other = record(&[(1, "a")]).context().seal(BUCKET, b"another");
     for context in [other, Bytes::from("nonsense")] {
-        let start = begin(&mut core, Side::Write, Level::Quorum);
-        let write = Write::seal(BUCKET, KEY, start.op, "mine".into(), None);
-        let refused = SiblingsPut::put(start.clone(), write, context.clone());
+        let ctx = begin(&mut core, Side::Write, Level::Quorum);
+        let write = Write::seal(BUCKET, KEY, ctx.op, "mine".into(), None);
+        let refused = SiblingsPut::put(ctx.clone(), write, context.clone());
         let error = refused.expect_err("the context does not belong to the key");
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert_eq!(error.outcome(), Some(Outcome::NotApplied));
-        assert!(super::delete::under(start, context).is_err());
+        assert!(super::delete::under(ctx, context).is_err());
     }
 }
 
@@ -716,9 +716,9 @@ fn value_that_the_merge_function_cannot_parse_is_refused() {
         (Merge::Lww, true),
     ] {
         let mut core = siblings_core(false, Some(merge));
-        let start = begin(&mut core, Side::Write, Level::Quorum);
-        let write = Write::seal(BUCKET, KEY, start.op, "0".into(), None);
-        let refused = SiblingsPut::put(start, write, Bytes::new()).err();
+        let ctx = begin(&mut core, Side::Write, Level::Quorum);
+        let write = Write::seal(BUCKET, KEY, ctx.op, "0".into(), None);
+        let refused = SiblingsPut::put(ctx, write, Bytes::new()).err();
         let refused = refused.map(|error| (error.kind(), error.outcome()));
         let expected = (ErrorKind::InvalidInput, Some(Outcome::NotApplied));
         assert_eq!(refused, (!takes_text).then_some(expected), "{merge}");

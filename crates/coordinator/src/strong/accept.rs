@@ -3,7 +3,7 @@
 use super::round::{Basis, Proposal, Tried};
 use super::{Phase, StrongDone, StrongOperation, Task};
 use crate::Effects;
-use crate::attempts::ReplicaState;
+use crate::attempts::{Plan, ReplicaState};
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::Change;
@@ -17,7 +17,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         let turn = self.turn(core, now, self.ballot);
-        let at = (self.start.bucket().number, &self.start.key[..]);
+        let at = (self.ctx.bucket().number, &self.ctx.key[..]);
         if let Some(combined) = &mut self.combined {
             self.change = combined.plan(turn.ballot, basis, turn.now_ms);
         }
@@ -30,7 +30,7 @@ impl StrongOperation {
         let shown = self.wants_value() && live && proposal.value.is_none();
         self.proposal = Some(proposal);
         if short || shown {
-            self.begin_fetch(now, effects)
+            self.begin_fetch(core, now, effects)
         } else {
             self.begin_accept(core, now, effects)
         }
@@ -42,9 +42,10 @@ impl StrongOperation {
         now: Now,
         effects: &mut Effects<StrongDone>,
     ) {
-        self.phase = Phase::Accept;
         self.preempted = false;
-        self.replicas.restart(self.order.iter().copied());
+        let value = self.proposal.as_ref().and_then(|one| one.value.as_ref());
+        let plan = Plan::WRITE.sending(value.map_or(0, |value| value.len()));
+        self.begin_phase(core, now, Phase::Accept, plan);
         let Some(proposal) = &self.proposal else {
             return;
         };
@@ -54,12 +55,10 @@ impl StrongOperation {
             self.tried = Some(Tried { first, last });
         }
         if fault!(core, ReservedEarly) {
-            let reservation = proposal.reservation(self.start.lists_epoch());
+            let reservation = proposal.reservation(self.ctx.lists_epoch());
             core.proposer.reserve(&self.slot(), reservation);
         }
-        for node in self.order.clone() {
-            self.send(node, now, effects);
-        }
+        self.send_wanted(now, effects, |_, _| true);
         let skipped = self.is_read() && fault!(core, ReadUnsettled);
         if skipped || fault!(core, OneAccepts) && !self.accepted.is_empty() {
             self.finish_round(core, now, effects);
@@ -90,7 +89,7 @@ impl StrongOperation {
         if self.is_read() && self.must_settle(core, now, Some(&proposal.register.head)) {
             return self.begin_round(core, now, effects);
         }
-        let reservation = proposal.reservation(self.start.lists_epoch());
+        let reservation = proposal.reservation(self.ctx.lists_epoch());
         core.proposer.reserve(&self.slot(), reservation);
         let now_ms = core.clock.reached_ms(now);
         let result = self.outcome(proposal, now_ms);

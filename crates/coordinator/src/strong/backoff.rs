@@ -73,8 +73,8 @@ impl StrongOperation {
     pub(super) fn pause(&mut self, now: Now, tries: u32) {
         // Use different jitter in each round, and from the replicas' retries.
         let op = OpId {
-            sequence: self.start.op.sequence ^ u64::from(self.lost_rounds) << 32,
-            ..self.start.op
+            sequence: self.ctx.op.sequence ^ u64::from(self.lost_rounds) << 32,
+            ..self.ctx.op
         };
         let until_ms = now.mono_ms + backoff_ms(&op, tries, None);
         self.phase = Phase::Pause { until_ms };
@@ -93,7 +93,7 @@ impl StrongOperation {
         /// The longest wait, in round durations.
         const ROUNDS: u32 = 4;
         let most_ms = self.round_ms * u64::from(self.lost_rounds.min(ROUNDS));
-        let wait_ms = mix(&self.start.op, self.lost_rounds) % (most_ms + 1);
+        let wait_ms = mix(&self.ctx.op, self.lost_rounds) % (most_ms + 1);
         if wait_ms == 0 {
             return self.begin_round(core, now, effects);
         }

@@ -4,36 +4,30 @@
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
-use crate::attempts::{Replica, ReplicaState};
+use crate::attempts::Plan;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::delegate::Settled;
 use annulet_protocol::ids::NodeId;
 
 impl StrongOperation {
-    pub(super) fn begin_delegation(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+    pub(super) fn begin_delegation(
+        &mut self,
+        core: &Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
         if self.is_over_limit() {
             return self.fail(Error::over_read_limit(), effects);
         }
-        self.phase = Phase::Delegate;
-        self.replicas.restart(self.order.iter().copied());
+        self.begin_phase(core, now, Phase::Delegate, Plan::WRITE);
         self.delegate_further(now, effects);
     }
 
     /// Asks the next replica unless one is at work, and fails if none is left.
     pub(super) fn delegate_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        if self.order.iter().any(|node| self.counts(*node)) {
-            return;
-        }
-        let is_idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
-        let next = self
-            .replicas
-            .iter()
-            .find(is_idle)
-            .map(|replica| replica.node);
-        if let Some(next) = next {
-            self.send(next, now, effects);
-        } else if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
+        self.send_to_one(now, effects);
+        if self.replicas.is_stuck() {
             let error = self.replicas.failure("no replica could settle the key");
             self.fail(error, effects);
         }
@@ -52,8 +46,8 @@ impl StrongOperation {
             self.lost_rounds = self.lost_rounds.saturating_add(1);
             return self.pause(now, 1);
         }
-        let bucket = self.start.bucket().number;
-        let key = &self.start.key[..];
+        let bucket = self.ctx.bucket().number;
+        let key = &self.ctx.key[..];
         let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = value.filter(|_| live && self.wants_value());
         let is_sound = head.is_none_or(|head| {

@@ -1,14 +1,12 @@
 //! Passes the driver's events to the current phase of a strong operation.
 
 use super::increment::COUNTER_BYTES_MAX;
-use super::prepare::PROMPT_MS;
 use super::queue::QueueState;
-use super::{DECIDING_MS, PREEMPTED_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
-use crate::attempts::ReplicaState;
+use super::{Phase, StrongDone, StrongOperation};
 use crate::client::{Core, Now};
 use crate::lww::write::may_have_arrived;
 use crate::policy::admission::Class;
-use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use crate::{Attempt, Coordinator, Effects, Response};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::register::Change;
@@ -30,17 +28,13 @@ impl Coordinator for StrongOperation {
         };
         if let Err(error) = core.admit(
             now,
-            &self.start,
+            &self.ctx,
             class,
             &self.quorum,
-            self.order.iter().copied(),
+            self.nodes.iter().copied(),
         ) {
             self.fail(error, &mut effects);
             return effects;
-        }
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
-        if let Some(included) = self.included {
-            self.order.sort_by_key(|node| *node != included);
         }
         self.resume_turn(core, now);
         self.begin(core, now, &mut effects);
@@ -64,15 +58,17 @@ impl Coordinator for StrongOperation {
         if self.phase == Phase::Over || !self.replicas.expects(node, attempt) {
             return effects;
         }
+        effects.extend(self.replicas.handle_failure(
+            core,
+            now,
+            &self.ctx,
+            (node, epoch),
+            &response,
+        ));
         match response {
             Ok(Answer::Refused(refusal)) => {
-                let epoch = epoch.unwrap_or(0);
-                let newer = self
-                    .replicas
-                    .refused(core, now, &self.start, node, &refusal, epoch);
-                effects.extend(newer.map(Effect::NeedView));
                 if refusal.kind == RefusalKind::Quota && self.phase == Phase::Prepare {
-                    let bucket = self.start.bucket().number;
+                    let bucket = self.ctx.bucket().number;
                     core.peers.record_quota(node, bucket, now.mono_ms);
                     self.over_quota.push(node);
                 }
@@ -81,8 +77,6 @@ impl Coordinator for StrongOperation {
             Err(failure) => {
                 let arrived = may_have_arrived(&failure) && !fault!(core, ProposalForgotten);
                 self.exposed |= self.carries() && arrived && !self.completed;
-                self.replicas
-                    .unanswered(core, now, &self.start, node, &failure);
             }
         }
         self.advance(core, now, &mut effects);
@@ -91,16 +85,16 @@ impl Coordinator for StrongOperation {
     }
 
     fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.start, from, bytes);
+        self.replicas.arrives(now, &self.ctx, from, bytes);
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<StrongDone> {
         let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
+        let epoch = self.ctx.view.ordinal();
         if view.ordinal() <= epoch || self.phase == Phase::Over {
             return effects;
         }
-        if !self.replicas.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+        if !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
             return effects;
         }
         self.leave();
@@ -111,19 +105,18 @@ impl Coordinator for StrongOperation {
             self.phase = Phase::Over;
             return effects;
         }
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
+        if !self.ctx.move_to(view, core.home()) {
+            self.fail(self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
-        self.order = self.start.replicas().all().collect();
-        match self.task.quorum(&self.start) {
+        self.nodes = self.ctx.replicas().all().collect();
+        match self.task.quorum(&self.ctx) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
                 self.fail(error, &mut effects);
                 return effects;
             }
         }
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
         self.proposal = None;
         self.begin(core, now, &mut effects);
         effects
@@ -131,7 +124,7 @@ impl Coordinator for StrongOperation {
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
         let mut effects = Effects::new();
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             let error = self.timeout(now.mono_ms);
             self.fail(error, &mut effects);
             self.queue_state = QueueState::Outside;
@@ -147,26 +140,7 @@ impl Coordinator for StrongOperation {
             }
             return effects;
         }
-        if self.late_ms().is_some_and(|ms| ms <= now.mono_ms) {
-            let late = |since_ms| since_ms + PROMPT_MS <= now.mono_ms;
-            self.replicas.mark_slow_if(late);
-        }
-        self.replicas.set_suspect_after(core, &self.start);
-        for node in self
-            .replicas
-            .mark_slow(now.mono_ms, self.suspect_after_ms())
-        {
-            core.record_failure(node);
-        }
-        for node in self.replicas.due(now.mono_ms) {
-            match self.phase {
-                // Idle again: it is asked if it is still wanted.
-                Phase::Read | Phase::Fetch | Phase::Delegate => {
-                    self.replicas.set(node, ReplicaState::Idle);
-                }
-                _ => self.send(node, now, &mut effects),
-            }
-        }
+        self.replicas.handle_timer(core, now, &self.quorum);
         self.advance(core, now, &mut effects);
         self.end_turn(core, now, &mut effects);
         effects
@@ -180,18 +154,17 @@ impl Coordinator for StrongOperation {
             Phase::Pause { until_ms } => Some(until_ms),
             _ => None,
         };
-        let slow = self.replicas.next_slow_ms(self.suspect_after_ms());
-        let soonest = [pause, slow, self.late_ms(), self.replicas.next_wake_ms()];
+        let soonest = [pause, self.replicas.next_wake_ms()];
         let soonest = soonest
             .into_iter()
             .flatten()
             .filter(|_| self.phase != Phase::Over);
         let soonest = soonest.chain(self.queue_state.next_wake_ms()).min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
-        let open = self.replicas.any_in_flight() || self.replicas.any_waiting();
+        let open = !self.replicas.is_stuck();
         let ends_turn = matches!(
             self.queue_state,
             QueueState::Parked { .. } | QueueState::Releasing { .. }
@@ -206,6 +179,7 @@ impl Coordinator for StrongOperation {
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.phase != Phase::Over && self.replicas.expects(node, attempt)
+            || self.replicas.is_probe(node, attempt)
             || self.queue_state.outstanding() == Some((node, attempt))
     }
 
@@ -221,22 +195,5 @@ impl Coordinator for StrongOperation {
         self.completed = true;
         self.phase = Phase::Over;
         looks
-    }
-}
-
-impl StrongOperation {
-    fn suspect_after_ms(&self) -> u64 {
-        let may_wait = self.may_queue && self.queue_until_ms.is_none();
-        match self.phase {
-            Phase::Read | Phase::Fetch => self.replicas.suspect_after_ms(),
-            Phase::Accept if self.preempted && may_wait && self.carries() && !self.exposed => {
-                DECIDING_MS + self.far_ms
-            }
-            // A replica that got the prepare twice reports this round's ballot, and no rival's.
-            Phase::Prepare if self.highest <= self.ballot => STOPPED_MS + self.far_ms,
-            // Wait briefly to see whether the remaining replicas refuse too.
-            Phase::Prepare | Phase::Accept if self.preempted => PREEMPTED_MS + self.far_ms,
-            _ => STOPPED_MS + self.far_ms,
-        }
     }
 }

@@ -3,45 +3,35 @@
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
-use crate::attempts::{Replica, ReplicaState};
+use crate::attempts::{Plan, ReplicaState};
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::message::Promise;
-use annulet_ring::placement::replicas::Nodes;
 
 impl StrongOperation {
     /// Asks the replicas that accepted the value, one at a time.
-    pub(super) fn begin_fetch(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+    pub(super) fn begin_fetch(&mut self, core: &Core, now: Now, effects: &mut Effects<StrongDone>) {
         if self.is_over_limit() {
             return self.fail(Error::over_read_limit(), effects);
         }
-        self.phase = Phase::Fetch;
+        self.begin_phase(core, now, Phase::Fetch, Plan::READ);
         let holders = self.votes.holders();
-        let ranked = self.order.iter().filter(|node| holders.contains(node));
-        let ranked: Nodes = ranked.copied().collect();
-        self.replicas.restart(ranked);
-        self.fetch_next(now, effects);
+        self.replicas.retain(|node| holders.contains(&node));
+        self.send_to_one(now, effects);
     }
 
-    fn fetch_next(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        let asked = self.replicas.iter().any(|replica| {
-            matches!(
-                replica.state,
-                ReplicaState::InFlight { slow: false, .. } | ReplicaState::Done
-            )
+    /// Asks the next replica unless one has replied or is at work.
+    pub(super) fn send_to_one(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+        self.send_wanted(now, effects, |operation, _| {
+            !operation.replicas.any_counts()
         });
-        let idle = |replica: &&Replica| replica.state == ReplicaState::Idle;
-        let next = self.replicas.iter().find(idle).map(|replica| replica.node);
-        if let (false, Some(next)) = (asked, next) {
-            self.send(next, now, effects);
-        }
     }
 
     /// Handles a fetch reply. The value counts only if the replica still has the same ballot.
     pub(super) fn take_value(&mut self, node: NodeId, promise: Promise) {
-        let bucket = self.start.bucket().number;
-        let key = &self.start.key[..];
+        let bucket = self.ctx.bucket().number;
+        let key = &self.ctx.key[..];
         let wanted = self.votes.accepted();
         self.highest = self.highest.max(promise.promised);
         let found = promise.accepted.filter(|shown| shown.ballot == wanted);
@@ -82,7 +72,7 @@ impl StrongOperation {
             }
             (Some(_), None) => self.show(core, now, effects),
             (None, _) => {
-                self.fetch_next(now, effects);
+                self.send_to_one(now, effects);
                 self.give_up_if_stuck(core, now, effects);
             }
         }

@@ -46,9 +46,9 @@ impl StrongOperation {
         } else {
             core.proposer.crowd(&self.slot())
         };
-        let left_ms = self.start.deadline_ms.saturating_sub(now.mono_ms);
+        let left_ms = self.ctx.deadline_ms.saturating_sub(now.mono_ms);
         let most_ms = (WAIT_MS << level).min(left_ms / WAITS_LEFT).max(2);
-        let spread_ms = mix(&self.start.op, self.waiting.waits) % (most_ms / 2 + 1);
+        let spread_ms = mix(&self.ctx.op, self.waiting.waits) % (most_ms / 2 + 1);
         let until_ms = now.mono_ms + most_ms - spread_ms;
         self.phase = Phase::Pause { until_ms };
         self.replicas.restart([]);
@@ -91,6 +91,6 @@ impl StrongOperation {
     /// Whether a success lowers the key's contention level. A run of increments under reserved
     /// ballots says little about how many clients wait.
     pub(super) fn calms(&self) -> bool {
-        self.combined.is_none() || mix(&self.start.op, 0).is_multiple_of(CALM_ONE_IN)
+        self.combined.is_none() || mix(&self.ctx.op, 0).is_multiple_of(CALM_ONE_IN)
     }
 }

@@ -124,7 +124,7 @@ impl StrongOperation {
             }
             (Task::Write(Change::Touch { .. }), Verdict::Applied(version)) => {
                 // A touch keeps the version, so a later version is another write's.
-                let touched = proposal.register.log.find(&self.start.op);
+                let touched = proposal.register.log.find(&self.ctx.op);
                 let superseded = touched.is_some_and(|touched| head.version > touched.at);
                 Ok(StrongDone {
                     written: Some(version).filter(|_| live || !superseded),
@@ -195,7 +195,7 @@ impl StrongOperation {
     fn unknown(&self, error: Error) -> Error {
         let error = error.with_outcome(Outcome::Unknown);
         match self.tried {
-            Some(tried) => error.with_op_id(OpId::new(self.start.op, tried.first)),
+            Some(tried) => error.with_op_id(OpId::new(self.ctx.op, tried.first)),
             None => error,
         }
     }

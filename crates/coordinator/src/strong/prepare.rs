@@ -18,9 +18,6 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::{Change, Condition};
 use annulet_ring::placement::replicas::Nodes;
 
-/// How long to wait for a promise before also asking another replica.
-pub(super) const PROMPT_MS: u64 = 20;
-
 impl StrongOperation {
     /// Asks for the promises that a quorum still needs.
     pub(super) fn ask_promises(
@@ -29,22 +26,20 @@ impl StrongOperation {
         now: Now,
         effects: &mut Effects<StrongDone>,
     ) {
-        let wanted = |operation: &Self, node| {
-            operation.is_idle_replica(node) && operation.quorum.wants(node, |n| operation.counts(n))
+        let contended = self.lost_rounds > 0 || core.proposer.crowd(&self.slot()) > 0;
+        let is_needed = |operation: &Self, node| {
+            operation
+                .quorum
+                .wants(node, |other| operation.replicas.counts(other))
         };
-        if !self.order.iter().any(|node| wanted(self, *node)) {
+        if self.replicas.next(|node| is_needed(self, node)).is_none() {
             return;
         }
-        let contended = self.lost_rounds > 0 || core.proposer.crowd(&self.slot()) > 0;
-        let mut order = self.order.clone();
-        core.rank_writers(&self.start.op, &self.quorum, &mut order, now);
         let blocking = self.blocking_quotas(core, now);
-        order.retain(|node| blocking.is_empty() || blocking.contains(node));
-        for node in order {
-            if wanted(self, node) || contended && self.is_idle_replica(node) {
-                self.send(node, now, effects);
-            }
-        }
+        self.send_wanted(now, effects, |operation, node| {
+            (blocking.is_empty() || blocking.contains(&node))
+                && (contended || is_needed(operation, node))
+        });
     }
 
     /// Whether the round may store a value for a key that has none.
@@ -66,14 +61,14 @@ impl StrongOperation {
 
     /// The replicas that will probably refuse the key at their quota, if that prevents a quorum.
     fn blocking_quotas(&self, core: &Core, now: Now) -> Nodes {
-        let bucket = self.start.bucket().number;
+        let bucket = self.ctx.bucket().number;
         let may_refuse = |node: &NodeId| {
-            let is_pending = self.is_idle_replica(*node) || self.counts(*node);
+            let is_pending = !self.replicas.is_missing(*node);
             core.peers.is_at_quota(*node, bucket, now.mono_ms)
                 && !self.votes.has(*node)
                 && (is_pending || self.over_quota.contains(node))
         };
-        let full: Nodes = self.order.iter().copied().filter(may_refuse).collect();
+        let full: Nodes = self.nodes.iter().copied().filter(may_refuse).collect();
         let blocks = self.may_add_key() && !self.quorum.is_possible(|node| full.contains(&node));
         if blocks { full } else { Nodes::new() }
     }
@@ -86,7 +81,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         if self.quorum.is_met(|node| self.votes.has(node)) {
-            let at = (self.start.bucket().number, &self.start.key[..]);
+            let at = (self.ctx.bucket().number, &self.ctx.key[..]);
             let basis = Basis::of(&self.votes, at);
             if self.is_fenced && basis.ballot.number >= self.ballot.number {
                 return self.begin_round(core, now, effects);
@@ -103,26 +98,5 @@ impl StrongOperation {
         }
         self.ask_promises(core, now, effects);
         self.give_up_if_stuck(core, now, effects);
-    }
-
-    /// When to ask another replica because a promise is late, if one is left.
-    pub(super) fn late_ms(&self) -> Option<u64> {
-        let more =
-            self.phase == Phase::Prepare && self.order.iter().any(|n| self.is_idle_replica(*n));
-        let first_ms = self.replicas.first_sent_ms().filter(|_| more);
-        first_ms.map(|ms| ms + PROMPT_MS)
-    }
-
-    /// Whether a node has replied, or is in flight and not slow.
-    pub(super) fn counts(&self, node: NodeId) -> bool {
-        self.replicas.is(node, |state| match state {
-            ReplicaState::Done => true,
-            ReplicaState::InFlight { slow, .. } => !slow,
-            ReplicaState::Idle | ReplicaState::Waiting { .. } | ReplicaState::Lost => false,
-        })
-    }
-
-    fn is_idle_replica(&self, node: NodeId) -> bool {
-        self.replicas.is(node, |state| state == ReplicaState::Idle)
     }
 }

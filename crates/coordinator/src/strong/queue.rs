@@ -174,7 +174,7 @@ impl StrongOperation {
     pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
         self.may_queue = !core.hot_keys.is_disabled;
         self.far_ms = core.far_round_trip_ms(&self.quorum, now);
-        let key = core.hot_keys.keys.get_mut(&self.start.hash);
+        let key = core.hot_keys.keys.get_mut(&self.ctx.hash);
         let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
             return;
         };
@@ -197,7 +197,7 @@ impl StrongOperation {
     pub(super) fn queue_node(&self, core: &Core, now: Now) -> Option<NodeId> {
         let hot = &core.hot_keys;
         let now_ms = now.mono_ms;
-        let key = hot.keys.get(&self.start.hash);
+        let key = hot.keys.get(&self.ctx.hash);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         // A read starts again with each turn, so on a slow link it would outlast them all.
         let has_turn = matches!(self.queue_state, QueueState::Holding(turn)
@@ -206,7 +206,7 @@ impl StrongOperation {
         if !is_wanted || has_turn || !self.may_queue || now_ms >= self.end_of_wait_ms() {
             return None;
         }
-        self.start.replicas().all().find(|node| {
+        self.ctx.replicas().all().find(|node| {
             let avoided = hot.avoided_until_ms.get(node);
             !core.peers.is_down(*node) && avoided.is_none_or(|until_ms| *until_ms <= now_ms)
         })
@@ -235,16 +235,15 @@ impl StrongOperation {
         self.phase = Phase::Queue;
         self.replicas.restart([]);
         let queue = Queue {
-            age_ms: (self.start.timeout_ms as u32)
-                .saturating_sub(self.start.budget_ms(now.mono_ms)),
-            turn_ms: core.hot_keys.turn_ms(self.start.hash, self.far_ms) as u32,
-            ..self.queue_message(self.start.op)
+            age_ms: (self.ctx.timeout_ms as u32).saturating_sub(self.ctx.budget_ms(now.mono_ms)),
+            turn_ms: core.hot_keys.turn_ms(self.ctx.hash, self.far_ms) as u32,
+            ..self.queue_message(self.ctx.op)
         };
         // A silent node must leave time for a round without a turn.
         let suspect_after_ms = if has_answered {
             POLL_MS + STOPPED_MS
         } else {
-            (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
+            (POLL_MS + STOPPED_MS).min(self.ctx.budget_ms(now.mono_ms).div_ceil(2).into())
         };
         self.queue_state = QueueState::Waiting {
             has_answered,
@@ -270,7 +269,7 @@ impl StrongOperation {
             Ok(Answer::Queued(queued)) if queued.granted => self.hold(core, now, node, *queued),
             Ok(Answer::Queued(_)) => {
                 core.hot_keys
-                    .mark_hot(self.start.hash, now.mono_ms, self.far_ms);
+                    .mark_hot(self.ctx.hash, now.mono_ms, self.far_ms);
                 self.record_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, node, true, effects);
             }
@@ -325,7 +324,7 @@ impl StrongOperation {
             Effect::Complete(result) => Some(result.as_ref().map(drop).map_err(|e| e.kind())),
             _ => None,
         });
-        let hash = self.start.hash;
+        let hash = self.ctx.hash;
         let now_ms = now.mono_ms;
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
@@ -349,9 +348,9 @@ impl StrongOperation {
             Ok(()) | Err(_) => None,
         };
         let until_ms = park_ms.map(|ms| now_ms + ms);
-        match until_ms.filter(|ms| key.parked.is_none() && *ms < self.start.deadline_ms) {
+        match until_ms.filter(|ms| key.parked.is_none() && *ms < self.ctx.deadline_ms) {
             Some(until_ms) => {
-                key.parked = Some((self.start.op.sequence, turn));
+                key.parked = Some((self.ctx.op.sequence, turn));
                 key.has_unused_turn |= self.is_read();
                 self.queue_state = QueueState::Parked { until_ms };
             }
@@ -365,24 +364,24 @@ impl StrongOperation {
             return;
         }
         self.queue_state = QueueState::Outside;
-        let key = core.hot_keys.keys.get_mut(&self.start.hash);
-        let own = self.start.op.sequence;
+        let key = core.hot_keys.keys.get_mut(&self.ctx.hash);
+        let own = self.ctx.op.sequence;
         if let Some((_, turn)) = key.and_then(|key| key.parked.take_if(|(by, _)| *by == own)) {
             self.release(turn, now, effects);
         }
     }
 
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
-        let hash = self.start.hash;
+        let hash = self.ctx.hash;
         let now_ms = now.mono_ms;
-        let timeout_ms = self.start.timeout_ms;
+        let timeout_ms = self.ctx.timeout_ms;
         if queued.rivals > 0 {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
         self.highest = self.highest.max(queued.ballot);
-        let slice_ms = if now_ms + timeout_ms / 2 < self.start.deadline_ms {
+        let slice_ms = if now_ms + timeout_ms / 2 < self.ctx.deadline_ms {
             CYCLE_MS
                 .min(timeout_ms * 3 / 8)
                 .div_ceil(u64::from(queued.rivals) + 1)
@@ -391,7 +390,7 @@ impl StrongOperation {
         };
         self.queue_state = QueueState::Holding(Turn {
             node,
-            ticket: self.start.op,
+            ticket: self.ctx.op,
             granted_ms: now_ms,
             slice_ms: slice_ms.min(SLICE_MS_MAX + TURN_ROUND_TRIPS * self.far_ms),
             expires_ms: now_ms + core.hot_keys.turn_ms(hash, self.far_ms),
@@ -401,7 +400,7 @@ impl StrongOperation {
 
     fn release(&mut self, turn: Turn, now: Now, effects: &mut Effects<StrongDone>) {
         self.queue_state = QueueState::Outside;
-        if now.mono_ms < self.start.deadline_ms {
+        if now.mono_ms < self.ctx.deadline_ms {
             let queue = Queue {
                 release: Some(turn.ballot),
                 ..self.queue_message(turn.ticket)
@@ -417,9 +416,9 @@ impl StrongOperation {
     }
 
     fn last_turn_ms(&self) -> u64 {
-        self.start
+        self.ctx
             .deadline_ms
-            .saturating_sub(self.start.timeout_ms / RESERVE)
+            .saturating_sub(self.ctx.timeout_ms / RESERVE)
     }
 
     fn queue_message(&self, ticket: OpId) -> Queue {
@@ -442,7 +441,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) -> (NodeId, Attempt) {
         let attempt = self.replicas.name();
-        let send = self.start.send(node, attempt, now, Operation::Queue(queue));
+        let send = self.ctx.send(node, attempt, now, Operation::Queue(queue));
         // Before the result, at which a driver may stop.
         effects.insert(0, Effect::Send(send));
         (node, attempt)

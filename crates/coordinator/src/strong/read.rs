@@ -3,12 +3,14 @@
 use super::queue::QueueState;
 use super::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, Task};
-use crate::Effects;
-use crate::attempts::{Replica, ReplicaState};
+use crate::attempts::{Plan, Replica, ReplicaState};
 use crate::client::{Core, Now};
+use crate::{Effect, Effects};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Operation;
 use annulet_protocol::register::Head;
+use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
 
@@ -32,23 +34,31 @@ impl StrongOperation {
         self
     }
 
-    pub(super) fn begin_read(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        self.phase = Phase::Read;
+    pub(super) fn begin_read(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
         // Discard the previous round's state, so that it does not affect this phase.
         self.preempted = false;
         self.proposal = None;
         self.votes.clear();
-        self.replicas.restart(self.order.iter().copied());
-        self.read_further(now, effects);
-    }
-
-    /// Asks as many replicas as the quorum still needs.
-    pub(super) fn read_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
-        for node in self.order.clone() {
-            let idle = self.replicas.is(node, |state| state == ReplicaState::Idle);
-            if idle && self.wants_read(node) {
-                self.send(node, now, effects);
-            }
+        self.begin_phase(core, now, Phase::Read, Plan::READ);
+        self.replicas.prefer(self.included);
+        self.send_wanted(now, effects, Self::wants_read);
+        if self.is_read()
+            && let Some((node, attempt)) = self.replicas.probe(core, now)
+        {
+            let (bucket, key) = self.slot();
+            // Asking for the log would move the probe to the channel of writes.
+            let probe = Operation::ReadRegister(ReadRegister {
+                bucket,
+                key,
+                value_bytes_max: Some(0),
+                with_log: false,
+            });
+            effects.push(Effect::Send(self.ctx.send(node, attempt, now, probe)));
         }
     }
 
@@ -57,7 +67,7 @@ impl StrongOperation {
         let answered = self.quorum.is_met(|node| self.votes.has(node));
         // A write needs its outcome before the log forgets it, so it uses the fastest replicas.
         let is_urgent = self.exposed && self.may_queue;
-        answered || is_urgent || self.quorum.wants(node, |node| self.counts(node))
+        answered || is_urgent || self.quorum.wants(node, |node| self.replicas.counts(node))
     }
 
     /// Whether a clean quorum is still possible with the replicas that have not replied.
@@ -66,12 +76,7 @@ impl StrongOperation {
             if self.votes.has(node) {
                 !self.votes.is_clean(core, node)
             } else {
-                let hopeless = self.replicas.is(node, |state| match state {
-                    ReplicaState::Lost | ReplicaState::Waiting { .. } => true,
-                    ReplicaState::InFlight { slow, .. } => slow,
-                    ReplicaState::Idle | ReplicaState::Done => false,
-                });
-                hopeless || core.peers.is_down(node)
+                self.replicas.is_missing(node) || core.peers.is_down(node)
             }
         })
     }
@@ -95,7 +100,7 @@ impl StrongOperation {
                 return self.read_again(core, now, effects);
             }
         }
-        self.read_further(now, effects);
+        self.send_wanted(now, effects, Self::wants_read);
         self.give_up_if_stuck(core, now, effects);
     }
 
@@ -135,9 +140,9 @@ impl StrongOperation {
     /// Whether the replies disagree because a bucket move has yet to bring the key to a new
     /// replica. Waiting would then only add round trips.
     fn is_being_streamed(&self) -> bool {
-        let replicas = self.start.replicas();
+        let replicas = self.ctx.replicas();
         let is_new = |node: &NodeId| replicas.regions.iter().all(|l| !l.nodes.contains(node));
-        let mut new = self.order.iter().copied().filter(is_new);
+        let mut new = self.nodes.iter().copied().filter(is_new);
         replicas.is_bucket_moving
             && self.votes.begun().is_none()
             && new.any(|node| self.votes.is_empty_at(node))
@@ -148,7 +153,7 @@ impl StrongOperation {
     fn decide_outcome(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let was_exposed = self.exposed;
         if self.votes.are_clean(core, &self.quorum) {
-            let at = (self.start.bucket().number, &self.start.key[..]);
+            let at = (self.ctx.bucket().number, &self.ctx.key[..]);
             let basis = Basis::of(&self.votes, at);
             // Nothing is proposed, so no ballot is needed.
             let turn = self.turn(core, now, Ballot::default());
@@ -191,7 +196,7 @@ impl StrongOperation {
                 head_only,
                 stale: false,
             };
-            match self.task.quorum(&self.start) {
+            match self.task.quorum(&self.ctx) {
                 Ok(quorum) => self.quorum = quorum,
                 Err(error) => return self.fail(error, effects),
             }
@@ -205,7 +210,7 @@ impl StrongOperation {
         let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = self.votes.value().cloned().filter(|_| live);
         if live && self.wants_value() && value.is_none() {
-            return self.begin_fetch(now, effects);
+            return self.begin_fetch(core, now, effects);
         }
         let slot = self.slot();
         let votes = &self.votes;
@@ -237,7 +242,7 @@ impl StrongOperation {
         match (self.phase, waits || self.replicas.iter().any(asked)) {
             (Phase::Read, _) if !self.wants_value() => Some(0),
             (Phase::Read, true) if !self.is_stale_read() => Some(SHIPPED_BYTES_MAX as u32),
-            (_, _) => self.start.read_bytes_max,
+            (_, _) => self.ctx.read_bytes_max,
         }
     }
 
@@ -248,6 +253,6 @@ impl StrongOperation {
                 .highest()
                 .is_some_and(|shown| shown.head.length > most)
         };
-        self.start.read_bytes_max.is_some_and(exceeds)
+        self.ctx.read_bytes_max.is_some_and(exceeds)
     }
 }

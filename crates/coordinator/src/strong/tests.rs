@@ -2,8 +2,8 @@
 
 mod backoff;
 mod bucket_move;
-mod hints;
 mod increment;
+mod large_values;
 mod outcome;
 mod prepare;
 mod queue;
@@ -11,7 +11,6 @@ mod read_only;
 mod sessions;
 mod touch;
 
-use super::prepare::PROMPT_MS;
 use super::*;
 use crate::client::{Call, Home};
 use crate::testing::{
@@ -29,6 +28,8 @@ use std::sync::Arc;
 
 type StrongRig = Rig<StrongOperation>;
 
+/// The patience of a prepare.
+const PROMPT_MS: u64 = 20;
 const ACCEPTED: Answer = Answer::Accepted(Accepted {});
 
 fn strong_view(epoch: u64) -> Arc<View> {
@@ -49,7 +50,12 @@ fn strong(view: &View) -> Arc<View> {
 const CLIENT: Incarnation = Incarnation(11_u128.to_be_bytes());
 
 fn core() -> Core {
-    Core::new(CLIENT, strong_view(1), Home::default())
+    unprobing(Core::new(CLIENT, strong_view(1), Home::default()))
+}
+
+fn unprobing(mut core: Core) -> Core {
+    core.sends_probes = false;
+    core
 }
 
 /// Starts an operation that handles contention with backoff only.
@@ -61,11 +67,8 @@ fn start_in(mut core: Core, task: Task) -> StrongRig {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = core.begin(NOW, Side::Write, call).expect("a valid call");
-    Rig::new(
-        core,
-        StrongOperation::new(start, task).expect("a valid task"),
-    )
+    let ctx = core.begin(NOW, Side::Write, call).expect("a valid call");
+    Rig::new(core, StrongOperation::new(ctx, task).expect("a valid task"))
 }
 
 fn start(task: Task) -> StrongRig {
@@ -545,7 +548,7 @@ fn a_newer_view_starts_the_round_again_at_a_new_ballot() {
 #[test]
 fn read_waits_longer_for_distant_replicas_and_large_values() {
     let mut core = core();
-    (0..64).for_each(|_| core.hedging.record_answer(0, 150_000));
+    crate::testing::record_latency(&mut core, 150_000);
     let mut rig = start_in(core, read());
     rig.pass(300);
     assert_eq!(rig.sent.len(), 2);
@@ -628,19 +631,19 @@ fn non_strong_bucket_and_oversized_value_are_invalid_input() {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = lww.begin(NOW, Side::Write, call()).expect("a valid call");
-    let error = StrongOperation::new(start, set("v", Condition::Absent)).expect_err("lww");
+    let ctx = lww.begin(NOW, Side::Write, call()).expect("a valid call");
+    let error = StrongOperation::new(ctx, set("v", Condition::Absent)).expect_err("lww");
     let invalid = (ErrorKind::InvalidInput, Some(Outcome::NotApplied));
     assert_eq!((error.kind(), error.outcome()), invalid);
     let mut strong = core();
-    let start = strong.begin(NOW, Side::Write, call()).expect("sound");
+    let ctx = strong.begin(NOW, Side::Write, call()).expect("sound");
     let value = vec![0; 100_001].into();
     let task = Task::Write(Change::Set {
         value,
         expires_at_ms: None,
         condition: Condition::Always,
     });
-    let error = StrongOperation::new(start, task).expect_err("too long");
+    let error = StrongOperation::new(ctx, task).expect_err("too long");
     assert_eq!((error.kind(), error.outcome()), invalid);
 }
 

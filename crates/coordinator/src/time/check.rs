@@ -27,17 +27,17 @@ const ASKED_AGAIN_MIN: usize = 64;
 const ANY_KEY: Bytes = Bytes::from_static(b"time");
 
 /// Whether an operation may use the client's time.
-pub fn is_ready(core: &mut Core, start: &OpContext, now: Now) -> bool {
+pub fn is_ready(core: &mut Core, ctx: &OpContext, now: Now) -> bool {
     match core.clock.time.confidence(now) {
         Confidence::Confirmed => true,
-        Confidence::OneNode => needs_one_node(start) && core.clock.time.has_sample(),
+        Confidence::OneNode => needs_one_node(ctx) && core.clock.time.has_sample(),
         Confidence::Unchecked => false,
     }
 }
 
 /// When an operation that starts to wait now stops waiting for a second node.
-pub fn prompt_until_ms(start: &OpContext, now: Now) -> u64 {
-    now.mono_ms + PROMPT_MS.min(u64::from(start.budget_ms(now.mono_ms)) / 2)
+pub fn prompt_until_ms(ctx: &OpContext, now: Now) -> u64 {
+    now.mono_ms + PROMPT_MS.min(u64::from(ctx.budget_ms(now.mono_ms)) / 2)
 }
 
 /// The error of an operation whose deadline passed while the time was in doubt.
@@ -55,7 +55,7 @@ pub fn unconfirmed(core: &Core) -> Error {
 /// answered, and takes the other replies in the background.
 #[derive(Debug)]
 pub struct TimeCheck {
-    start: OpContext,
+    ctx: OpContext,
     awaited: Nodes,
     /// When it stops waiting. `None`: it has completed.
     until_ms: Option<u64>,
@@ -65,9 +65,9 @@ pub struct TimeCheck {
 
 impl TimeCheck {
     /// A check for this operation, which stops waiting at this monotonic time.
-    pub fn new(start: OpContext, until_ms: u64) -> Self {
+    pub fn new(ctx: OpContext, until_ms: u64) -> Self {
         Self {
-            start,
+            ctx,
             awaited: Nodes::new(),
             until_ms: Some(until_ms),
             refusal: None,
@@ -75,10 +75,10 @@ impl TimeCheck {
     }
 
     fn question(&self) -> Operation {
-        let bucket = self.start.bucket().number;
-        let key = Some(self.start.key.clone()).filter(|key| !key.is_empty());
+        let bucket = self.ctx.bucket().number;
+        let key = Some(self.ctx.key.clone()).filter(|key| !key.is_empty());
         let key = key.unwrap_or(ANY_KEY);
-        match self.start.bucket().mode {
+        match self.ctx.bucket().mode {
             Mode::Strong => Operation::ReadRegister(ReadRegister {
                 bucket,
                 key,
@@ -118,13 +118,13 @@ impl Coordinator for TimeCheck {
         } else {
             ASKED_MIN
         };
-        let start = &self.start;
-        let replicas = self.start.replicas();
+        let ctx = &self.ctx;
+        let replicas = self.ctx.replicas();
         let more = asked.saturating_sub(replicas.count());
-        let others = replicas.fallbacks(&start.view, start.hash, start.home.unwrap_or(0), more);
+        let others = replicas.fallbacks(&ctx.view, ctx.hash, ctx.home.unwrap_or(0), more);
         let others = others.into_iter().filter(|node| !replicas.contains(*node));
         self.awaited = replicas.all().chain(others).collect();
-        let ask = |node: &NodeId| start.send(*node, Attempt::default(), now, self.question());
+        let ask = |node: &NodeId| ctx.send(*node, Attempt::default(), now, self.question());
         self.awaited.iter().map(ask).map(Effect::Send).collect()
     }
 
@@ -151,14 +151,14 @@ impl Coordinator for TimeCheck {
     }
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<()> {
-        if now.mono_ms >= self.start.deadline_ms {
+        if now.mono_ms >= self.ctx.deadline_ms {
             self.awaited.clear();
         }
         self.conclude(core, now)
     }
 
     fn next_wake_ms(&self) -> Option<u64> {
-        (!self.is_finished()).then(|| self.until_ms.unwrap_or(self.start.deadline_ms))
+        (!self.is_finished()).then(|| self.until_ms.unwrap_or(self.ctx.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
@@ -181,9 +181,9 @@ impl Coordinator for TimeCheck {
 }
 
 /// Whether one node can meet the operation's level.
-fn needs_one_node(start: &OpContext) -> bool {
-    let is_low = matches!(start.level, Level::Available | Level::One);
-    is_low && start.bucket().mode != Mode::Strong || start.replicas().count() == 1
+fn needs_one_node(ctx: &OpContext) -> bool {
+    let is_low = matches!(ctx.level, Level::Available | Level::One);
+    is_low && ctx.bucket().mode != Mode::Strong || ctx.replicas().count() == 1
 }
 
 #[cfg(test)]
@@ -205,26 +205,26 @@ mod tests {
     #[test]
     fn available_write_waits_until_a_node_has_reported_its_time() {
         let mut core = core();
-        let start = begin(&mut core, Side::Write, Level::Available);
+        let ctx = begin(&mut core, Side::Write, Level::Available);
         let mut rig = Rig::new(
             core,
-            TimeCheck::new(start.clone(), prompt_until_ms(&start, NOW)),
+            TimeCheck::new(ctx.clone(), prompt_until_ms(&ctx, NOW)),
         );
         rig.pass(PROMPT_MS);
-        assert!(!is_ready(&mut rig.core, &start, rig.now));
+        assert!(!is_ready(&mut rig.core, &ctx, rig.now));
         hear(&mut rig, 1);
-        assert!(is_ready(&mut rig.core, &start, rig.now));
+        assert!(is_ready(&mut rig.core, &ctx, rig.now));
     }
 
     #[test]
     fn only_single_node_levels_proceed_without_a_second_clock() {
         let mut core = core();
-        let start = begin(&mut core, Side::Write, Level::Quorum);
-        let check = TimeCheck::new(start.clone(), prompt_until_ms(&start, NOW));
+        let ctx = begin(&mut core, Side::Write, Level::Quorum);
+        let check = TimeCheck::new(ctx.clone(), prompt_until_ms(&ctx, NOW));
         let mut rig = Rig::new(core, check);
         let ready = |rig: &mut Rig<TimeCheck>| {
             let levels = [Level::Available, Level::One, Level::Quorum];
-            levels.map(|level| is_ready(&mut rig.core, &start.at(level), rig.now))
+            levels.map(|level| is_ready(&mut rig.core, &ctx.at(level), rig.now))
         };
         hear(&mut rig, 1);
         assert_eq!((ready(&mut rig), &rig.done), ([false; 3], &None));

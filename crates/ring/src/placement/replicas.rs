@@ -195,7 +195,8 @@ impl ReplicaSet {
                     }
                 }
                 idle = if found.len() > before { 0 } else { idle + 1 };
-                if found.len() >= most || idle >= FRUITLESS_MAX {
+                if found.len() >= most || known.len() == view.members.len() || idle >= FRUITLESS_MAX
+                {
                     break;
                 }
             }

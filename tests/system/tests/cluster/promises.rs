@@ -203,7 +203,10 @@ async fn read_repair_updates_a_replica_that_was_unreachable() {
     let writer = cluster.client().await;
     cluster.relay(2).set(Passage::Refused);
     writer.bucket("default").put("k", "new").await.unwrap();
-    // An open client would retry the third replica.
+    until("the writer gives the third replica up", async || {
+        writer.statistics().unanswered > 1
+    })
+    .await;
     writer.close().await;
     cluster.relay(2).set(Passage::Open);
     until("all replicas answer", async || {

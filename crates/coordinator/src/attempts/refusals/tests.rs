@@ -1,8 +1,9 @@
 //! Every kind of operation against replicas 1, 2 and 3, of which one is down.
 
+use crate::attempts::READ_OVERDUE_MS;
 use crate::client::Core;
 use crate::lww::write::WriteOperation;
-use crate::read::{ReadOperation, SLOW_MS};
+use crate::read::ReadOperation;
 use crate::scan::{PageLimits, ScanOperation};
 use crate::siblings::put::SiblingsPut;
 use crate::strong::{StrongOperation, Task};
@@ -109,7 +110,7 @@ impl Case {
         }
         let limit_ms = match self.outage {
             Outage::Killed => 5,
-            Outage::KnownSilent => SLOW_MS,
+            Outage::KnownSilent => READ_OVERDUE_MS,
             Outage::Silent => TIMEOUT_MS * 2 / 3,
         };
         let took_ms = rig.now.mono_ms - NOW.mono_ms;
@@ -140,12 +141,12 @@ impl Case {
 const LEVELS: &[Level] = &[Level::One, Level::Quorum, Level::All];
 
 fn put(core: &mut Core, level: Level) -> WriteOperation {
-    let start = begin(core, Side::Write, level);
+    let ctx = begin(core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(start.hash, NOW),
-        op: start.op,
+        stamp: core.next_stamp(ctx.hash, NOW),
+        op: ctx.op,
     };
-    WriteOperation::new(start, origin, Some("v".into()), None).expect("a valid write")
+    WriteOperation::new(ctx, origin, Some("v".into()), None).expect("a valid write")
 }
 
 #[test]
@@ -164,9 +165,9 @@ fn refused_lww_put_does_not_wait_for_a_replica_that_is_down() {
 fn refused_siblings_put_does_not_wait_for_a_replica_that_is_down() {
     for case in Case::of_writes(LEVELS) {
         let mut core = case.core(Mode::Siblings);
-        let start = begin(&mut core, Side::Write, case.level);
-        let write = Write::seal(BUCKET, KEY, start.op, "v".into(), None);
-        let machine = SiblingsPut::put(start, write, Bytes::new()).expect("a valid put");
+        let ctx = begin(&mut core, Side::Write, case.level);
+        let write = Write::seal(BUCKET, KEY, ctx.op, "v".into(), None);
+        let machine = SiblingsPut::put(ctx, write, Bytes::new()).expect("a valid put");
         case.check_write(core, machine);
     }
 }
@@ -175,16 +176,13 @@ fn refused_siblings_put_does_not_wait_for_a_replica_that_is_down() {
 fn refused_strong_put_does_not_wait_for_a_replica_that_is_down() {
     for case in Case::of_writes(&[Level::Quorum]) {
         let mut core = case.core(Mode::Strong);
-        let start = begin(&mut core, Side::Write, case.level);
+        let ctx = begin(&mut core, Side::Write, case.level);
         let task = Task::Write(Change::Set {
             value: "v".into(),
             expires_at_ms: None,
             condition: Condition::Always,
         });
-        case.check_write(
-            core,
-            StrongOperation::new(start, task).expect("a valid task"),
-        );
+        case.check_write(core, StrongOperation::new(ctx, task).expect("a valid task"));
     }
 }
 
@@ -192,19 +190,16 @@ fn refused_strong_put_does_not_wait_for_a_replica_that_is_down() {
 fn refused_reads_and_scans_do_not_wait_for_a_replica_that_is_down() {
     for case in Case::of_reads(LEVELS) {
         let mut core = case.core(Mode::Lww);
-        let start = begin(&mut core, Side::Read, case.level);
-        case.check(
-            core,
-            ReadOperation::new(start, false).expect("a valid read"),
-        );
+        let ctx = begin(&mut core, Side::Read, case.level);
+        case.check(core, ReadOperation::new(ctx, false).expect("a valid read"));
         let mut core = case.core(Mode::Lww);
-        let start = core.begin_scan(NOW, "b", Some(case.level), TIMEOUT_MS);
+        let ctx = core.begin_scan(NOW, "b", Some(case.level), TIMEOUT_MS);
         let limits = PageLimits {
             entries: 10,
             bytes: 1_000,
             value_bytes: 100,
         };
-        let scan = ScanOperation::new(start.expect("a valid call"), Bytes::new(), limits);
+        let scan = ScanOperation::new(ctx.expect("a valid call"), Bytes::new(), limits);
         case.check(core, scan.expect("a valid scan"));
     }
 }

@@ -1,7 +1,7 @@
 //! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
 use super::{BatchRead, KEYS_MAX, State, shared_attempt};
-use crate::attempts::suspect_after_ms;
+use crate::attempts::{Plan, Waits};
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
 use crate::policy::admission::{ALONE_BYTES, Class};
@@ -49,7 +49,7 @@ pub(super) enum Purpose {
     /// Headers for background read repair.
     Check,
     /// A latency probe, which no caller waits for.
-    Trial,
+    Probe,
 }
 
 /// One shared read message.
@@ -63,12 +63,9 @@ pub(super) struct Question {
     epoch: u64,
     /// The estimated send time, or the expected end of a large reply that has started to arrive.
     pub(super) since_ms: u64,
-    /// The hedging delay; `None`: hedging is off or has been done.
-    pub(super) hedge_after_ms: Option<u64>,
-    /// How long to wait before suspecting that the node is down.
-    suspect_after_ms: u64,
-    /// That time has passed, and its keys were detached.
-    pub(super) is_overdue: bool,
+    pub(super) waits: Waits,
+    /// It is slow, and its keys were detached.
+    pub(super) is_slow: bool,
     /// It is neither answered nor cancelled.
     pub(super) is_open: bool,
 }
@@ -79,17 +76,17 @@ impl Question {
     }
 
     pub(super) fn is_awaited(&self) -> bool {
-        self.is_open && self.purpose != Purpose::Trial
+        self.is_open && self.purpose != Purpose::Probe
     }
 
-    pub(super) fn overdue_ms(&self) -> u64 {
-        self.since_ms + self.suspect_after_ms
+    pub(super) fn slow_at_ms(&self) -> u64 {
+        self.since_ms + self.waits.slow_ms
     }
 
     /// When to detach its keys.
     pub(super) fn next_wake_ms(&self) -> Option<u64> {
-        let waits = self.is_open && self.makes_results() && !self.is_overdue;
-        waits.then(|| self.since_ms + self.hedge_after_ms.unwrap_or(self.suspect_after_ms))
+        let waits = self.is_open && self.makes_results() && !self.is_slow;
+        waits.then(|| self.since_ms + self.waits.hedge_ms.unwrap_or(self.waits.slow_ms))
     }
 }
 
@@ -114,8 +111,7 @@ impl BatchRead {
             if !self.validate_key(index, effects) {
                 continue;
             }
-            let replicas =
-                ReplicaSet::of(&self.start.view, self.start.bucket(), self.keys[index].hash);
+            let replicas = ReplicaSet::of(&self.ctx.view, self.ctx.bucket(), self.keys[index].hash);
             if let Some((other, epoch)) = last
                 && epoch == replicas.epoch
                 && self.routes[self.keys[other].route].is_of(&replicas)
@@ -191,7 +187,7 @@ impl BatchRead {
                 self.add(core, now, node, Purpose::Check, (*index, 0), &mut unsent);
             }
         }
-        if now.mono_ms < self.start.deadline_ms {
+        if now.mono_ms < self.ctx.deadline_ms {
             self.send(first, now, effects);
         }
     }
@@ -212,9 +208,8 @@ impl BatchRead {
         if replicas.iter().any(is_quicker) {
             return;
         }
-        let asked_ms = self.start.deadline_ms - self.start.timeout_ms;
-        let latest_ms =
-            asked_ms + (self.start.timeout_ms / 2).saturating_sub(question.suspect_after_ms);
+        let asked_ms = self.ctx.deadline_ms - self.ctx.timeout_ms;
+        let latest_ms = asked_ms + (self.ctx.timeout_ms / 2).saturating_sub(question.waits.slow_ms);
         let sent_ms = core.peers.waited_until_ms(question.node, asked_ms);
         question.since_ms = question.since_ms.max(sent_ms.min(latest_ms));
     }
@@ -229,17 +224,17 @@ impl BatchRead {
         replicas: &ReplicaSet,
         unsent: &mut Unsent,
     ) -> Result<usize> {
-        let quorum = self.start.quorum(Side::Read, replicas)?;
-        core.admit(now, &self.start, Class::Read, &quorum, replicas.all())?;
+        let quorum = self.ctx.quorum(Side::Read, replicas)?;
+        core.admit(now, &self.ctx, Class::Read, &quorum, replicas.all())?;
         let (mut order, mut asked): (Nodes, _) = (replicas.all().collect(), Nodes::new());
-        core.rank(&self.start.op, &quorum, &mut order, now);
+        core.rank(Side::Read, &self.ctx.op, &quorum, &mut order, now);
         for node in &order {
             if quorum.wants(*node, |other| asked.contains(&other)) {
                 asked.push(*node);
             }
         }
-        if let Some(node) = core.take_try(replicas.all(), |node| asked.contains(&node), now) {
-            self.add(core, now, node, Purpose::Trial, (index, 0), unsent);
+        if let Some(node) = core.take_probe(replicas.all(), |node| asked.contains(&node), now) {
+            self.add(core, now, node, Purpose::Probe, (index, 0), unsent);
         }
         self.routes.push(Route { order, asked });
         Ok(self.routes.len() - 1)
@@ -256,20 +251,17 @@ impl BatchRead {
         unsent: &mut Unsent,
     ) -> usize {
         let (index, nth) = position;
-        let epoch = self.start.lists_epoch_at(self.keys[index].hash);
+        let epoch = self.ctx.lists_epoch_at(self.keys[index].hash);
         let is_ahead = core.peers.is_behind(node, epoch);
         let number = *unsent.entry((node, purpose, is_ahead)).or_insert_with(|| {
-            let distance = core.distance(node);
-            let suspect_after_ms = suspect_after_ms(core, &self.start, distance);
             self.questions.push(Question {
                 node,
                 purpose,
                 keys: Vec::new(),
                 epoch,
                 since_ms: now.mono_ms,
-                hedge_after_ms: core.hedging.delay_ms(distance, suspect_after_ms),
-                suspect_after_ms,
-                is_overdue: false,
+                waits: Plan::READ.waits(core, now, &self.ctx, node),
+                is_slow: false,
                 is_open: true,
             });
             self.questions.len() - 1
@@ -293,10 +285,10 @@ impl BatchRead {
                     Some(VALUE_BYTES_MAX.min(ANSWER_BYTES_MAX / keys.count()) as u32)
                 }
                 Purpose::Digests => Some(DIGEST_BYTES),
-                Purpose::Check | Purpose::Trial => None,
+                Purpose::Check | Purpose::Probe => None,
             };
             let operation = Operation::ReadMany(ReadMany {
-                bucket: self.start.bucket().number,
+                bucket: self.ctx.bucket().number,
                 keys,
                 head_only: value_bytes_max.is_none(),
                 value_bytes_max,
@@ -304,7 +296,7 @@ impl BatchRead {
             effects.push(Effect::Send(Outgoing {
                 epoch: question.epoch,
                 ..self
-                    .start
+                    .ctx
                     .send(question.node, shared_attempt(number), now, operation)
             }));
         }

@@ -1,11 +1,11 @@
 //! Tests of batch reads: the messages that they send, and their equivalence to single reads.
 
 use super::*;
+use crate::attempts::READ_OVERDUE_MS;
 use crate::batch::collected::Collected;
 use crate::client::Call;
 use crate::error::ErrorKind;
 use crate::policy::admission::Class;
-use crate::read::SLOW_MS;
 use crate::testing::*;
 use crate::{Outgoing, SendFailure};
 use annulet_protocol::batch::{FoundMany, unfold};
@@ -35,9 +35,9 @@ fn ranked(mut core: Core) -> Core {
 }
 
 fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<Reads> {
-    let start = core.begin_reads(NOW, "b", keys.len(), Some(level), TIMEOUT_MS);
+    let ctx = core.begin_reads(NOW, "b", keys.len(), Some(level), TIMEOUT_MS);
     let gather =
-        Collected::new(|callback| BatchRead::new(start.expect("a valid call"), keys, callback));
+        Collected::new(|callback| BatchRead::new(ctx.expect("a valid call"), keys, callback));
     Rig::new(core, gather)
 }
 
@@ -210,7 +210,7 @@ fn corrupt_record_is_read_from_another_replica() {
 fn keys_of_an_unresponsive_node_are_read_from_another_replica() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
     serve(&mut rig, &[MockNode::Silent, HEALTHY, HEALTHY]);
-    assert_eq!(rig.now.mono_ms, NOW.mono_ms + SLOW_MS);
+    assert_eq!(rig.now.mono_ms, NOW.mono_ms + READ_OVERDUE_MS + 2 * 4);
     assert_eq!(rig.sent_since(1), [(2, "read"); 2]);
     assert_eq!(values(&rig), ["first"; 2]);
     assert!(rig.cancelled.contains(&(NodeId(1), rig.sent[0].attempt)));
@@ -235,8 +235,8 @@ fn asked_again_after_ms(core: Core, answers_ms: u64) -> u64 {
 
 #[test]
 fn node_draining_a_long_queue_is_not_treated_as_unresponsive() {
-    assert_eq!(asked_again_after_ms(core(), 0), SLOW_MS);
-    assert_eq!(asked_again_after_ms(core(), 150), 150 + SLOW_MS);
+    assert_eq!(asked_again_after_ms(core(), 0), READ_OVERDUE_MS);
+    assert_eq!(asked_again_after_ms(core(), 150), 150 + READ_OVERDUE_MS);
     assert_eq!(asked_again_after_ms(core(), TIMEOUT_MS), TIMEOUT_MS / 2);
     // The first replica is much slower, and is chosen only because the others failed.
     let mut slow = core();
@@ -245,7 +245,7 @@ fn node_draining_a_long_queue_is_not_treated_as_unresponsive() {
         peers.record_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
     }
     (2..=3).for_each(|node| slow.peers.record_failure(NodeId(node)));
-    assert_eq!(asked_again_after_ms(slow, 150), SLOW_MS);
+    assert_eq!(asked_again_after_ms(slow, 150), READ_OVERDUE_MS + 2 * 90);
 }
 
 #[test]
@@ -276,14 +276,13 @@ fn requests_limit_each_response_to_a_megabyte_of_values() {
 #[test]
 fn keys_are_hedged_within_the_budget_and_the_first_response_wins() {
     let mut core = ranked(core());
-    (0..64).for_each(|_| core.hedging.record_answer(0, 4_000));
     (0..40).for_each(|_| core.hedging.earn());
     let mut rig = gather(core, Level::One, keys(9));
-    rig.pass(10);
+    rig.pass(16);
     assert_eq!(rig.sent_since(1), [(2, "read"); 2]);
     serve(&mut rig, &[HEALTHY, MockNode::Silent, HEALTHY]);
     assert_eq!(values(&rig), ["first"; 9]);
-    assert_eq!(rig.now.mono_ms, NOW.mono_ms + 10);
+    assert_eq!(rig.now.mono_ms, NOW.mono_ms + 16);
 }
 
 #[test]
@@ -291,7 +290,7 @@ fn large_response_in_transit_delays_failover() {
     let mut rig = gather(ranked(core()), Level::One, keys(2));
     let from = (NodeId(1), rig.sent[0].attempt);
     rig.machine.handle_arrival(rig.now, from, 400_000);
-    rig.pass(2 * SLOW_MS);
+    rig.pass(2 * READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 1);
 }
 
@@ -320,7 +319,7 @@ fn sampled_read_repairs_the_other_replicas_in_the_background() {
 #[test]
 fn unused_replica_is_probed_without_delaying_the_read() {
     let mut core = core();
-    core.tries_others = true;
+    core.sends_probes = true;
     let mut rig = gather(core, Level::Quorum, keys(3));
     assert_eq!((rig.sent.len(), rig.core.counts.trials), (3, 1));
     let mut servers = [HEALTHY; 3];
@@ -465,8 +464,8 @@ proptest! {
         for (key, result) in keys(4).into_iter().zip(results(&together)) {
             let mut core = client();
             let call = Call { bucket: "b", key, level: Some(level), timeout_ms: TIMEOUT_MS };
-            let start = core.begin(NOW, Side::Read, call).expect("a valid call");
-            let mut alone = Rig::new(core, ReadOperation::new(start, false).expect("a get"));
+            let ctx = core.begin(NOW, Side::Read, call).expect("a valid call");
+            let mut alone = Rig::new(core, ReadOperation::new(ctx, false).expect("a get"));
             serve(&mut alone, &servers);
             prop_assert_eq!(result.ok(), alone.done.expect("the get did not finish").ok());
             sent.extend(alone.sent);

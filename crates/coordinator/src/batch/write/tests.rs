@@ -22,13 +22,13 @@ fn writes(core: &mut Core, level: Level, lengths: &[usize]) -> Vec<Result<Box<Wr
             level: Some(level),
             timeout_ms: TIMEOUT_MS,
         };
-        let start = core.begin(NOW, Side::Write, call)?;
+        let ctx = core.begin(NOW, Side::Write, call)?;
         let origin = Origin {
-            stamp: core.next_stamp(start.hash, NOW),
-            op: start.op,
+            stamp: core.next_stamp(ctx.hash, NOW),
+            op: ctx.op,
         };
         let value = (*length > 0).then(|| vec![1; *length].into());
-        WriteOperation::new(start, origin, value, None).map(Box::new)
+        WriteOperation::new(ctx, origin, value, None).map(Box::new)
     };
     lengths.iter().enumerate().map(write).collect()
 }

@@ -68,12 +68,12 @@ impl Change {
     /// The message that stores a hint for these replicas; `None` for a touch.
     pub(super) fn hint(
         &self,
-        start: &OpContext,
+        ctx: &OpContext,
         replicas: Vec<NodeId>,
         source: Source,
     ) -> Option<Operation> {
-        let bucket = start.bucket().number;
-        let key = start.key.clone();
+        let bucket = ctx.bucket().number;
+        let key = ctx.key.clone();
         match self {
             Self::Record(record) => Some(Operation::Hint(Hint {
                 bucket,
@@ -109,9 +109,9 @@ impl Change {
     }
 
     /// The message for this replica.
-    pub(super) fn operation(&self, start: &OpContext, node: NodeId) -> Operation {
-        let bucket = start.bucket().number;
-        let key = start.key.clone();
+    pub(super) fn operation(&self, ctx: &OpContext, node: NodeId) -> Operation {
+        let bucket = ctx.bucket().number;
+        let key = ctx.key.clone();
         let write = |source, record: &Record| {
             Operation::Write(Write {
                 bucket,
@@ -151,9 +151,9 @@ impl Change {
     }
 
     /// Gives a record or a renewal a new timestamp.
-    pub(super) fn restamp(&mut self, start: &OpContext, stamp: Stamp) {
-        let bucket = start.bucket().number;
-        let key = &start.key;
+    pub(super) fn restamp(&mut self, ctx: &OpContext, stamp: Stamp) {
+        let bucket = ctx.bucket().number;
+        let key = &ctx.key;
         let at_ms = self.head().and_then(|head| head.expiry).map(|e| e.at_ms);
         match self {
             Self::Record(record) => {
@@ -167,6 +167,11 @@ impl Change {
             Self::Merge(_) => {}
         }
         self.restart();
+    }
+
+    /// Whether this replica needs the touched record, which may have to be fetched first.
+    pub(super) fn is_lacking(&self, node: NodeId) -> bool {
+        matches!(self, Self::Touch(touch) if touch.lacking.contains(&node))
     }
 
     /// Resets a touch's progress after a change of replicas or timestamp.
@@ -192,7 +197,7 @@ impl WriteOperation {
         let Change::Touch(touch) = &self.change else {
             return false;
         };
-        self.start.view.evicts(self.start.bucket().number)
+        self.ctx.view.evicts(self.ctx.bucket().number)
             && self.taken.is_empty()
             && !self.replicas.any_in_flight()
             && self.quorum.is_met(|node| touch.lacking.contains(&node))
@@ -200,8 +205,8 @@ impl WriteOperation {
 
     /// Handles the response to a touch's fetch.
     pub(super) fn take_record(&mut self, node: NodeId, response: Response) {
-        let bucket = self.start.bucket().number;
-        let key = &self.start.key;
+        let bucket = self.ctx.bucket().number;
+        let key = &self.ctx.key;
         let Change::Touch(touch) = &mut self.change else {
             return;
         };
@@ -256,7 +261,7 @@ impl WriteOperation {
         if let Some(node) = taken.find(|node| !useless(node)) {
             touch.asked = Some(node);
             self.send(node, now, effects);
-        } else if !self.replicas.any_in_flight() && !self.replicas.any_waiting() {
+        } else if self.replicas.is_stuck() {
             for node in lacking {
                 let why = format!("node {node} lacks the version, and no replica sent it");
                 self.replicas

@@ -7,11 +7,12 @@
 
 use super::{WriteDone, WriteOperation};
 use crate::Effects;
-use crate::attempts::{ReplicaState, Replicas, travel_ms};
+use crate::attempts::{Replicas, travel_ms};
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_ring::placement::replicas::Nodes;
+use annulet_ring::quorum::Side;
 
 /// How far the forwarder may lag behind a replica that has answered, before that one is asked as
 /// well. Twice that replica's response time is added: each substitute sends another copy to every
@@ -37,15 +38,15 @@ impl WriteOperation {
     pub(super) fn choose_route(&mut self, core: &Core, now: Now) {
         self.forwarding = None;
         let is_local = matches!(
-            self.start.level,
+            self.ctx.level,
             Level::One | Level::Available | Level::LocalQuorum
         );
-        let local = is_local.then(|| self.start.local_replicas()).flatten();
+        let local = is_local.then(|| self.ctx.local_replicas()).flatten();
         let Some(local) = local.filter(|_| !self.completed) else {
             self.has_far_replicas = self.replicas.iter().any(|one| core.is_far(one.node));
             return;
         };
-        let needs_region = self.start.level == Level::LocalQuorum;
+        let needs_region = self.ctx.level == Level::LocalQuorum;
         let is_reachable = needs_region || local.all().any(|node| !core.peers.is_down(node));
         self.has_far_replicas = !is_reachable
             || !self.quorum.is_met(|node| local.contains(node))
@@ -59,7 +60,7 @@ impl WriteOperation {
         let mut asked: Nodes = current
             .filter(|node| !self.replicas.is_done(*node))
             .collect();
-        core.rank_writers(&self.start.op, &self.quorum, &mut asked, now);
+        core.rank(Side::Write, &self.ctx.op, &self.quorum, &mut asked, now);
         asked.truncate(1);
         self.forwarding = Some(Forwarding {
             asked,
@@ -92,9 +93,14 @@ impl WriteOperation {
     }
 
     /// Replaces a forwarder that has failed or lags, or sends the write directly.
-    pub(super) fn ensure_forwarder(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
+    pub(super) fn ensure_forwarder(
+        &mut self,
+        core: &Core,
+        now: Now,
+        effects: &mut Effects<WriteDone>,
+    ) {
         let replica_nodes = &self.replicas;
-        let timeout_ms = self.start.timeout_ms;
+        let timeout_ms = self.ctx.timeout_ms;
         let pending = self.forwarding.as_mut();
         let Some(forwarding) = pending.filter(|one| !one.is_stored && !self.completed) else {
             return;
@@ -102,7 +108,7 @@ impl WriteOperation {
         let is_expected = forwarding
             .asked
             .last()
-            .is_some_and(|node| may_answer(replica_nodes, *node));
+            .is_some_and(|node| replica_nodes.is_prompt(*node));
         if let Some(node) = forwarding.substitute(replica_nodes) {
             let took_ms = now.mono_ms.saturating_sub(forwarding.asked_ms);
             let lag_ms = FORWARDER_MS + 2 * took_ms + travel_ms(self.change.value_bytes());
@@ -116,26 +122,20 @@ impl WriteOperation {
             return self.send(node, now, effects);
         }
         // A local quorum gains nothing from other regions until it is met.
-        let is_hopeless = self.start.level == Level::LocalQuorum
+        let is_hopeless = self.ctx.level == Level::LocalQuorum
             && !self.quorum.is_met(|node| self.taken.contains(&node));
         if is_hopeless
             || replica_nodes
                 .iter()
-                .any(|one| may_answer(replica_nodes, one.node))
+                .any(|one| replica_nodes.is_prompt(one.node))
         {
             return;
         }
-        let replicas = self.start.replicas();
-        let remote: Nodes = replicas
-            .all()
-            .filter(|node| !replica_nodes.has(*node))
-            .collect();
         self.forwarding = None;
         self.has_far_replicas = true;
-        self.replicas.add(remote.iter().copied());
-        for node in remote {
-            self.send(node, now, effects);
-        }
+        let replicas = self.ctx.replicas();
+        self.replicas.add(core, now, &self.ctx, replicas.all());
+        self.send_to_idle(now, effects);
     }
 
     /// When a lagging forwarder is replaced.
@@ -154,11 +154,4 @@ impl Forwarding {
         let mut nodes = replicas.iter().map(|replica| replica.node);
         nodes.find(|node| replicas.is_done(*node) && !self.asked.contains(node))
     }
-}
-
-/// Whether a replica is expected to answer soon.
-fn may_answer(replicas: &Replicas, node: NodeId) -> bool {
-    replicas.is(node, |state| {
-        matches!(state, ReplicaState::InFlight { slow: false, .. })
-    })
 }

@@ -2,7 +2,6 @@
 //!
 //! The key's fallback nodes are tried in order. Each takes the hint for one replica as long as
 //! other fallbacks remain, so a record that reached no replica is still stored on several machines.
-//! Fallbacks are read from the view a few at a time, because the first usually succeeds.
 //!
 //! Only a record that no node has stored yet must be placed at any cost. For any other record,
 //! fewer fallbacks are tried, and those that recently refused a value for lack of space are
@@ -11,17 +10,15 @@
 //! down at once.
 
 use crate::Attempt;
-use crate::attempts::Replicas;
+use crate::attempts::{FALLBACKS_FIRST, FallbackList, Replicas};
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
 use smallvec::SmallVec;
 
-/// The initial number of fallback candidates. It quadruples whenever they run out.
-const FIRST: usize = 8;
 /// The candidate limit for a record that is already stored. If this many are full, most others are
 /// too.
-const KNOWN_MAX: usize = 4 * FIRST;
+const KNOWN_MAX: usize = 4 * FALLBACKS_FIRST;
 
 /// The kind of record that a hint carries, which determines the fallbacks to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +35,7 @@ pub(super) enum Offered {
 #[derive(Debug, Default)]
 pub(super) struct Fallbacks {
     candidates: Vec<Candidate>,
-    /// The number of candidates requested from the view. Getting fewer means that there are no
-    /// more.
-    wanted: usize,
+    list: FallbackList,
     /// Replicas for which a hint is stored.
     covered: Nodes,
 }
@@ -102,7 +97,7 @@ impl Fallbacks {
         &mut self,
         core: &Core,
         now: Now,
-        start: &OpContext,
+        ctx: &OpContext,
         replicas: &Replicas,
         replica: NodeId,
         record: Offered,
@@ -114,7 +109,7 @@ impl Fallbacks {
             CandidateState::Full => record == Offered::Delete,
             _ => false,
         };
-        let offers = any || self.candidates.iter().filter(has_failed).count() < FIRST;
+        let offers = any || self.candidates.iter().filter(has_failed).count() < FALLBACKS_FIRST;
         let is_full = |node| record == Offered::Value && core.peers.is_full(node, now.mono_ms);
         loop {
             let fit = |c: &&Candidate| {
@@ -131,7 +126,7 @@ impl Fallbacks {
             }
             let holding = of(CandidateState::Holds);
             let further = any || offers && self.candidates.len() < KNOWN_MAX;
-            if !further || !self.extend(core, start) {
+            if !further || !self.extend(core, ctx) {
                 let others = replicas.iter().map(|other| other.node);
                 let others = others.filter(|other| *other != replica && replicas.is_done(*other));
                 return holding.or_else(|| self.other_replica(others.filter(|o| !is_full(*o))));
@@ -154,19 +149,9 @@ impl Fallbacks {
     }
 
     /// Adds candidates from the view. Returns `false` if there are no more.
-    fn extend(&mut self, core: &Core, start: &OpContext) -> bool {
+    fn extend(&mut self, core: &Core, ctx: &OpContext) -> bool {
         let known = self.candidates.len();
-        if known < self.wanted {
-            return false;
-        }
-        self.wanted = (self.wanted * 4).max(FIRST);
-        let home = start.home.unwrap_or(0);
-        let found = start
-            .replicas()
-            .fallbacks(&start.view, start.hash, home, self.wanted);
-        // Nodes that recently failed come last.
-        let mut more: Vec<_> = found.into_iter().skip(known).collect();
-        more.sort_by_key(|node| core.peers.is_down(*node));
+        let more = self.list.more(core, ctx);
         self.candidates
             .extend(more.into_iter().map(|node| Candidate {
                 node,

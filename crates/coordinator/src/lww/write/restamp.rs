@@ -78,21 +78,21 @@ impl WriteOperation {
         let (Change::Record(record), Some(winner)) = (&self.change, self.superseded) else {
             return false;
         };
-        let start = &self.start;
+        let ctx = &self.ctx;
         let own = record.head.version;
-        let is_future = |stamp| start.is_future(core, now, stamp);
+        let is_future = |stamp| ctx.is_future(core, now, stamp);
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
-            && core.clock.is_overtaken(start.hash, start.op.sequence);
+            && core.clock.is_overtaken(ctx.hash, ctx.op.sequence);
         let overtakes = if is_future(winner.stamp) {
             !is_own_successor
         } else {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
-            let during_call = own.stamp.millis() + CLOSE_MS + 1..=start.steady_ms(core, now);
+            let during_call = own.stamp.millis() + CLOSE_MS + 1..=ctx.steady_ms(core, now);
             !during_call.contains(&winner.stamp.millis())
                 && !core.clock.yields_within_skew
-                && core.clock.is_latest(start.hash, start.op.sequence)
+                && core.clock.is_latest(ctx.hash, ctx.op.sequence)
         };
         if self.restamps.is_disabled || self.restamps.is_above_quorum || !overtakes {
             return false;
@@ -100,8 +100,8 @@ impl WriteOperation {
         let is_put = record.head.kind == Kind::Value;
         // If the client's clock was set back during the call, a reaction to the put looks like a
         // future version too.
-        let may_be_reaction = !is_future(winner.stamp)
-            || winner.stamp.millis() <= start.op.first_sent_ms + SKEW_MS_MAX;
+        let may_be_reaction =
+            !is_future(winner.stamp) || winner.stamp.millis() <= ctx.op.first_sent_ms + SKEW_MS_MAX;
         let may_undo_delete = is_put && may_be_reaction && !fault!(core, RestampedBlindly);
         let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
         let is_value = found == Some((winner, Kind::Value));
@@ -151,7 +151,7 @@ impl WriteOperation {
              write could not be ordered: retry the write"
         };
         // These levels promise no order, and must stay writable.
-        if matches!(self.start.level, Level::One | Level::Available) {
+        if matches!(self.ctx.level, Level::One | Level::Available) {
             return false;
         }
         self.fail(Error::new(ErrorKind::Unavailable, why), effects);
@@ -164,21 +164,21 @@ impl WriteOperation {
             .change
             .head()
             .map_or(0, |own| own.version.stamp.millis());
-        stamp.millis() > own_ms.max(self.start.steady_ms(core, now)) + CLOSE_MS
+        stamp.millis() > own_ms.max(self.ctx.steady_ms(core, now)) + CLOSE_MS
     }
 
     fn begin_lookup(&mut self, now: Now, version: Version, effects: &mut Effects<WriteDone>) {
         let read = Read {
             head_only: true,
-            ..Read::new(self.start.bucket().number, self.start.key.clone())
+            ..Read::new(self.ctx.bucket().number, self.ctx.key.clone())
         };
         let mut unanswered = Vec::new();
-        for node in Nodes::from_iter(self.replicas.iter().map(|replica| replica.node)) {
+        for node in Nodes::from_iter(self.replicas.nodes()) {
             let attempt = self.replicas.name();
             unanswered.push((node, attempt));
             self.push(node, attempt, Operation::Read(read.clone()), now, effects);
         }
-        let half_left_ms = self.start.deadline_ms.saturating_sub(now.mono_ms) / 2;
+        let half_left_ms = self.ctx.deadline_ms.saturating_sub(now.mono_ms) / 2;
         self.restamps.lookup = Some(Box::new(Lookup {
             version,
             found: None,
@@ -204,7 +204,7 @@ impl WriteOperation {
         {
             lookup.found = Some((head.version, head.kind));
             lookup.unanswered.clear();
-            core.clock.observe(self.start.hash, head.version.stamp, now);
+            core.clock.observe(self.ctx.hash, head.version.stamp, now);
             self.superseded = self.superseded.max(Some(head.version));
         }
     }
@@ -225,8 +225,8 @@ impl WriteOperation {
     ) {
         self.uncertain |=
             self.is_stored() || self.replicas.any_in_flight() || self.fallbacks.any_asked();
-        let hash = self.start.hash;
-        let sequence = self.start.op.sequence;
+        let hash = self.ctx.hash;
+        let sequence = self.ctx.op.sequence;
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
@@ -238,11 +238,11 @@ impl WriteOperation {
             Change::Touch(_) => core.clock.next_renewal_stamp(hash, sequence, now),
             Change::Record(_) | Change::Merge(_) => core.clock.next_stamp(hash, sequence, now),
         };
-        self.change.restamp(&self.start, stamp);
+        self.change.restamp(&self.ctx, stamp);
         self.fallbacks = Fallbacks::default();
         self.superseded = None;
         self.taken.clear();
-        self.replicas.restart(self.start.replicas().all());
+        self.replicas.restart(self.ctx.replicas().all());
         self.send_all(core, now, effects);
     }
 }

@@ -18,12 +18,12 @@ fn put(level: Level) -> Rig<WriteOperation> {
 }
 
 fn put_by(mut core: Core, level: Level) -> Rig<WriteOperation> {
-    let start = begin(&mut core, Side::Write, level);
+    let ctx = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(start.hash, NOW),
-        op: start.op,
+        stamp: core.next_stamp(ctx.hash, NOW),
+        op: ctx.op,
     };
-    let machine = WriteOperation::new(start, origin, Some("v".into()), None);
+    let machine = WriteOperation::new(ctx, origin, Some("v".into()), None);
     Rig::new(core, machine.expect("a valid write"))
 }
 
@@ -76,12 +76,12 @@ fn write_succeeds_once_enough_replicas_acknowledge() {
 fn level_above_the_replication_factor_is_rejected() {
     let mut core = core();
     let level = Level::Explicit { read: 1, write: 4 };
-    let start = begin(&mut core, Side::Write, level);
+    let ctx = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(start.hash, NOW),
-        op: start.op,
+        stamp: core.next_stamp(ctx.hash, NOW),
+        op: ctx.op,
     };
-    let error = WriteOperation::new(start, origin, None, None).expect_err("only three replicas");
+    let error = WriteOperation::new(ctx, origin, None, None).expect_err("only three replicas");
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     assert_eq!(error.outcome(), Some(Outcome::NotApplied));
 }

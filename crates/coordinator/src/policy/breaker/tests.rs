@@ -45,8 +45,8 @@ impl Rig {
 
     fn admits(&mut self, access: Access, level: Level) -> bool {
         let mut core = core_of(Arc::new(self.view.clone()));
-        let start = begin(&mut core, Side::Read, level);
-        self.breaker.check(&start, access, self.now_ms).is_ok()
+        let ctx = begin(&mut core, Side::Read, level);
+        self.breaker.check(&ctx, access, self.now_ms).is_ok()
     }
 }
 
@@ -190,12 +190,12 @@ fn a_local_call_fails_over_only_from_a_region_without_a_majority_and_then_stays_
         };
         let view = Arc::new(rig.view.clone());
         let mut core = Core::new(Incarnation([7; 16]), Arc::clone(&view), home);
-        let mut start = begin(&mut core, Side::Write, level);
+        let mut ctx = begin(&mut core, Side::Write, level);
         assert_eq!(
-            rig.breaker.fail_over(&mut start, rig.now_ms),
+            rig.breaker.fail_over(&mut ctx, rig.now_ms),
             expected == south
         );
-        assert!(start.move_to(&view, core.home()));
-        assert_eq!(start.home, expected, "{down:?}");
+        assert!(ctx.move_to(&view, core.home()));
+        assert_eq!(ctx.home, expected, "{down:?}");
     }
 }

@@ -95,7 +95,7 @@ fn read_fails_when_no_node_answers() {
 #[test]
 fn slow_replicas_make_the_read_ask_fallbacks() {
     let mut rig = wide();
-    rig.pass(3 * SLOW_MS);
+    rig.pass(3 * READ_OVERDUE_MS);
     let asked = rig.sent_since(0);
     assert!(asked.len() >= 5, "{asked:?}");
     assert!(asked.contains(&(4, "hinted")));
@@ -156,7 +156,7 @@ fn read_waits_for_the_incoming_replica_when_fallbacks_miss() {
 fn read_waits_for_a_slow_replica_and_repairs_the_incoming_one() {
     let mut rig = joint();
     let first = asked(&rig)[0];
-    rig.pass(3 * SLOW_MS);
+    rig.pass(3 * READ_OVERDUE_MS);
     assert_eq!(rig.sent_since(3), [(4, "read")]);
     rig.answer(4, ABSENT);
     assert_eq!(rig.done, None);
@@ -167,20 +167,21 @@ fn read_waits_for_a_slow_replica_and_repairs_the_incoming_one() {
 
 #[test]
 fn read_of_the_last_replica_is_not_hedged_to_an_incoming_one() {
-    let mut rig = joint();
+    let mut core = core_of(joint_view());
+    crate::testing::record_latency(&mut core, 300);
+    let mut rig = read_by(core, Level::Available, false);
     fail_replicas(&mut rig, 2);
     (0..20).for_each(|_| rig.core.hedging.earn());
-    rig.machine.hedge_after_ms = Some(5);
-    rig.pass(SLOW_MS - 1);
+    rig.pass(READ_OVERDUE_MS - 1);
     assert_eq!((rig.sent.len(), rig.core.counts.hedges), (3, 0));
 }
 
 #[test]
 fn session_write_is_not_reported_lost_while_a_replica_may_have_it() {
     let mut core = core_of(wide_view());
-    let start = begin(&mut core, Side::Read, Level::One);
+    let ctx = begin(&mut core, Side::Read, Level::One);
     let written = Known::Version(record(9, None).head.version);
-    let read = ReadOperation::new(start, false).expect("a valid read");
+    let read = ReadOperation::new(ctx, false).expect("a valid read");
     let mut rig = Rig::new(core, read.at_least(written));
     for next in 0..2 {
         rig.answer(rig.sent[next].node.0, ABSENT);
@@ -196,9 +197,9 @@ fn session_read_at_one_finds_its_write_in_a_hint() {
     let fallbacks = [(4, "hinted"), (5, "hinted"), (6, "hinted")];
     for kept in [true, false] {
         let mut core = core_of(wide_view());
-        let start = begin(&mut core, Side::Read, Level::One);
+        let ctx = begin(&mut core, Side::Read, Level::One);
         let written = Known::Version(record(9, None).head.version);
-        let read = ReadOperation::new(start, false).expect("a valid read");
+        let read = ReadOperation::new(ctx, false).expect("a valid read");
         let mut rig = Rig::new(core, read.at_least(written));
         for next in 0..3 {
             assert!(

@@ -4,9 +4,9 @@ use super::*;
 
 fn limited() -> (Rig<ReadOperation>, u64, u64) {
     let mut core = core();
-    let mut start = begin(&mut core, Side::Read, Level::Quorum);
-    start.read_bytes_max = Some(10_000);
-    let rig = Rig::new(core, ReadOperation::new(start, false).unwrap());
+    let mut ctx = begin(&mut core, Side::Read, Level::Quorum);
+    ctx.read_bytes_max = Some(10_000);
+    let rig = Rig::new(core, ReadOperation::new(ctx, false).unwrap());
     let nodes = asked(&rig);
     (rig, nodes[0].0, nodes[1].0)
 }

@@ -15,8 +15,8 @@ fn tombstone(stamp_ms: u64) -> Record {
 fn read_during_purge(first: Answer, head_only: bool) -> ReadDone {
     let seen = tombstone(SEEN_MS).head.version;
     let mut core = core();
-    let start = begin(&mut core, Side::Read, Level::Quorum);
-    let read = ReadOperation::new(start, head_only).unwrap();
+    let ctx = begin(&mut core, Side::Read, Level::Quorum);
+    let read = ReadOperation::new(ctx, head_only).unwrap();
     let mut rig = Rig::new(core, read.at_least(Known::Version(seen)));
     rig.answer(rig.sent[0].node.0, first);
     let mut next = 1;

@@ -41,7 +41,7 @@ fn a_cache_misses_only_if_the_third_replica_is_down_or_silent() {
     rig.respond(3, 1, Err(not_sent()));
     assert_eq!(value(&rig), Some(None));
     let mut rig = recovering(true);
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert_eq!(value(&rig), Some(None));
 }
 

@@ -70,9 +70,9 @@ fn slow_replica_is_hedged_and_its_request_cancelled() {
     let nodes = asked(&rig);
     let third = third(&rig);
     rig.answer(nodes[0].0, found(5));
-    rig.pass(3);
+    rig.pass(11);
     assert_eq!(rig.sent.len(), 2);
-    rig.pass(2);
+    rig.pass(1);
     assert_eq!(rig.sent_since(2), [(third, "digest")]);
     assert_eq!(rig.core.counts.hedges, 1);
     assert!(
@@ -91,10 +91,10 @@ fn nothing_is_hedged_without_budget_or_under_overload() {
     let overload = |core: &mut Core| core.hedging.record_overload(NOW.mono_ms);
     let forbids: [fn(&mut Core); 2] = [spent, overload];
     for forbid in forbids {
-        let mut core = warmed_up(3_000);
+        let mut core = warmed_up(300);
         forbid(&mut core);
         let mut rig = read_by(core, Level::Quorum, false);
-        rig.pass(SLOW_MS - 1);
+        rig.pass(READ_OVERDUE_MS - 1);
         assert_eq!((rig.sent.len(), rig.core.counts.hedges), (2, 0));
         rig.pass(1);
         assert_eq!(
@@ -109,7 +109,7 @@ fn nothing_is_hedged_without_budget_or_under_overload() {
 fn stalled_replica_is_avoided_by_later_reads() {
     let mut rig = get(Level::One);
     let first = asked(&rig)[0];
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert!(rig.core.peers.is_down(first));
     let core = std::mem::replace(&mut rig.core, core());
     let again = read_by(core, Level::Quorum, false);
@@ -121,10 +121,10 @@ fn stall_timeout_adapts_to_high_latency_replicas() {
     let mut core = warmed_up(150_000);
     while core.hedging.spend(NOW.mono_ms) {}
     let mut rig = read_by(core, Level::Quorum, false);
-    rig.pass(3 * SLOW_MS);
+    rig.pass(3 * READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 2);
     assert!(!rig.core.peers.is_down(asked(&rig)[0]));
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 3, "stalled replicas must be replaced");
 }
 
@@ -135,14 +135,14 @@ fn replica_sending_a_large_value_gets_extra_time() {
     rig.machine.handle_arrival(rig.now, from, 1_000_000);
     rig.pass(500);
     assert_eq!(rig.sent.len(), 1);
-    rig.pass(SLOW_MS);
+    rig.pass(READ_OVERDUE_MS);
     assert_eq!(rig.sent.len(), 2, "a stalled transfer must be replaced");
 }
 
 #[test]
 fn unused_replica_is_probed_without_delaying_the_read() {
     let mut core = core();
-    core.tries_others = true;
+    core.sends_probes = true;
     let mut rig = read_by(core, Level::One, false);
     assert_eq!(rig.sent.len(), 2);
     let first = rig.sent[0].clone();
@@ -160,7 +160,7 @@ fn unused_replica_is_probed_without_delaying_the_read() {
 }
 
 #[test]
-fn replica_in_a_farther_zone_is_not_probed() {
+fn replica_in_another_zone_is_probed_but_not_in_another_region() {
     let mut zoned = View::clone(&view(1));
     for (place, member) in zoned.members.iter_mut().enumerate() {
         member.zone = format!("z{place}");
@@ -172,7 +172,17 @@ fn replica_in_a_farther_zone_is_not_probed() {
     let mut core = Core::new(Incarnation([7; 16]), Arc::new(zoned), home);
     core.check_one_in = 0;
     let rig = read_by(core, Level::One, false);
-    assert_eq!(rig.sent.len(), 1, "the other replicas are in other zones");
+    assert_eq!(rig.core.counts.trials, 1);
+
+    let home = Home {
+        zone: String::new(),
+        region: "north".into(),
+    };
+    let view = Arc::new(crate::testing::regional_view(&[]));
+    let mut core = Core::new(Incarnation([7; 16]), view, home);
+    crate::testing::record_latency(&mut core, 300);
+    let rig = read_by(core, Level::LocalQuorum, false);
+    assert_eq!(rig.core.counts.trials, 0);
 }
 
 #[test]

@@ -11,9 +11,9 @@ const BACKOFF_MS: u64 = 500;
 fn patient_read() -> Rig<ReadOperation> {
     let mut core = core();
     while core.retries.spend() {}
-    let mut start = begin(&mut core, Side::Read, Level::All);
-    start.deadline_ms += 60_000;
-    Rig::new(core, ReadOperation::new(start, false).unwrap())
+    let mut ctx = begin(&mut core, Side::Read, Level::All);
+    ctx.deadline_ms += 60_000;
+    Rig::new(core, ReadOperation::new(ctx, false).unwrap())
 }
 
 /// Has the third replica refuse until the read ends, or many more times than others are tried.

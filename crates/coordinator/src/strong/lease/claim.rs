@@ -34,12 +34,12 @@ pub struct Clocks {
 
 impl Claim {
     /// The claim of the call that `start` describes.
-    pub fn new(start: &OpContext, ttl_ms: u64) -> Self {
+    pub fn new(ctx: &OpContext, ttl_ms: u64) -> Self {
         Self {
-            id: start.op,
+            id: ctx.op,
             ttl_ms,
             #[cfg(feature = "faults")]
-            fault: start.fault,
+            fault: ctx.fault,
         }
     }
 
@@ -49,7 +49,7 @@ impl Claim {
     /// As [`StrongOperation::new`].
     pub fn write(
         &self,
-        start: OpContext,
+        ctx: OpContext,
         condition: Condition,
         now: Clocks,
     ) -> Result<StrongOperation> {
@@ -69,7 +69,7 @@ impl Claim {
                 condition
             },
         };
-        let operation = StrongOperation::new(start, Task::Write(change))?;
+        let operation = StrongOperation::new(ctx, Task::Write(change))?;
         Ok(operation.fenced().queue_until(queue_until_ms))
     }
 
@@ -85,26 +85,26 @@ impl Claim {
     ///
     /// # Errors
     /// As [`StrongOperation::new`].
-    pub fn delete(&self, start: OpContext, version: Ballot) -> Result<StrongOperation> {
+    pub fn delete(&self, ctx: OpContext, version: Ballot) -> Result<StrongOperation> {
         let condition = if fault!(self, LockReleasedBlindly) {
             Condition::Always
         } else {
             Condition::Version(version)
         };
         let delete = Task::Write(Change::Delete { condition });
-        Ok(StrongOperation::new(start, delete)?.queue_until(0))
+        Ok(StrongOperation::new(ctx, delete)?.queue_until(0))
     }
 
     /// The operation that finds the holder.
     ///
     /// # Errors
     /// As [`StrongOperation::new`].
-    pub fn read(&self, start: OpContext) -> Result<StrongOperation> {
+    pub fn read(&self, ctx: OpContext) -> Result<StrongOperation> {
         let read = Task::Read {
             head_only: false,
             stale: false,
         };
-        StrongOperation::new(start, read)
+        StrongOperation::new(ctx, read)
     }
 
     /// The holder that a read found, and the version of the key's value or tombstone.

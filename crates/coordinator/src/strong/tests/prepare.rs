@@ -33,10 +33,7 @@ fn prepare_goes_to_the_fastest_replicas_or_to_all_under_contention() {
     }
     let mut rig = start_in(core, set("w", Condition::Always));
     assert_eq!(rig.sent_since(0), [(2, "prepare"), (3, "prepare")]);
-    let slot = (
-        rig.machine.start.bucket().number,
-        rig.machine.start.key.clone(),
-    );
+    let slot = (rig.machine.ctx.bucket().number, rig.machine.ctx.key.clone());
     rig.core.proposer.record_round(&slot, true);
     let rig = start_in(rig.core, set("x", Condition::Always));
     assert_eq!(rig.sent.len(), 3);
@@ -54,9 +51,9 @@ fn a_reserved_ballot_lapses_after_half_the_grace_period() {
             timeout_ms: TIMEOUT_MS,
         };
         let later = Now::new(NOW.mono_ms + age_ms, NOW.wall_ms + age_ms);
-        let start = core.begin(later, Side::Write, call).expect("a valid call");
+        let ctx = core.begin(later, Side::Write, call).expect("a valid call");
         let mut write =
-            StrongOperation::new(start, set("w", Condition::Always)).expect("a valid task");
+            StrongOperation::new(ctx, set("w", Condition::Always)).expect("a valid task");
         write.start(&mut core, later);
         assert_eq!(write.phase, expected);
     }
@@ -110,4 +107,38 @@ fn a_prepare_that_a_replica_got_twice_does_not_end_its_round() {
     rig.promise(1, &Promise::default());
     rig.promise(3, &Promise::default());
     assert_eq!(rig.accept(1).ballot, promised);
+}
+
+#[test]
+fn a_late_promise_or_read_is_hedged_once() {
+    for (task, side, kind) in [
+        (set("v", Condition::Always), Side::Write, "prepare"),
+        (read(), Side::Read, "look"),
+    ] {
+        let mut core = core();
+        for (node, took_us) in [(1, 400), (2, 400), (3, 900)] {
+            core.peers
+                .record_time(side, NodeId(node), NOW.mono_ms, took_us);
+        }
+        (0..100).for_each(|_| core.hedging.earn());
+        let mut rig = start_in(core, task);
+        rig.pass(2);
+        assert_eq!(rig.sent_since(2), [(3, kind)]);
+        rig.pass(50);
+        assert_eq!((rig.sent.len(), rig.core.counts.hedges), (3, 1));
+        assert!(!rig.core.peers.is_down(NodeId(2)));
+    }
+}
+
+#[test]
+fn the_reply_to_a_probe_is_no_vote() {
+    let mut core = core();
+    core.sends_probes = true;
+    let mut rig = start_in(core, read());
+    let asked: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
+    rig.answer(asked[0], Answer::Promise(Box::default()));
+    rig.answer(asked[2], Answer::Promise(Box::default()));
+    assert!(rig.done.is_none());
+    rig.answer(asked[1], Answer::Promise(Box::default()));
+    assert!(matches!(rig.done, Some(Ok(_))));
 }

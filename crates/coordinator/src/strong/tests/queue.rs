@@ -20,8 +20,8 @@ fn begin(mut core: Core, task: Task, is_update: bool) -> StrongRig {
         level: None,
         timeout_ms: 2_000,
     };
-    let start = core.begin(NOW, Side::Write, call).unwrap();
-    let operation = StrongOperation::new(start, task).unwrap();
+    let ctx = core.begin(NOW, Side::Write, call).unwrap();
+    let operation = StrongOperation::new(ctx, task).unwrap();
     Rig::new(
         core,
         StrongOperation {
@@ -222,8 +222,8 @@ fn a_write_of_a_lock_does_not_spend_its_lease_on_a_silent_queue() {
             level: None,
             timeout_ms: 2_000,
         };
-        let start = hot.core.begin(NOW, Side::Write, call).unwrap();
-        let operation = StrongOperation::new(start, set("v", Condition::Always)).unwrap();
+        let ctx = hot.core.begin(NOW, Side::Write, call).unwrap();
+        let operation = StrongOperation::new(ctx, set("v", Condition::Always)).unwrap();
         let mut rig = Rig::new(hot.core, operation.queue_until(until_ms));
         assert_eq!(last(&rig).1, first);
         rig.pass(30);

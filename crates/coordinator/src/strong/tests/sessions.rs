@@ -12,18 +12,22 @@ fn stale_read() -> StrongRig {
         level: None,
         timeout_ms: TIMEOUT_MS,
     };
-    let start = core.begin(NOW, Side::Read, call).expect("a valid call");
+    let ctx = core.begin(NOW, Side::Read, call).expect("a valid call");
     let read = Task::Read {
         head_only: false,
         stale: true,
     };
-    let machine = StrongOperation::new(start, read).expect("a valid task");
+    let machine = StrongOperation::new(ctx, read).expect("a valid task");
     Rig::new(core, machine.at_least(&Known::Register(ballot(5))))
 }
 
 #[test]
 fn incoming_replica_is_not_asked_by_a_stale_read() {
-    let mut core = Core::new(Incarnation([7; 16]), strong(&joint_view()), Home::default());
+    let mut core = unprobing(Core::new(
+        Incarnation([7; 16]),
+        strong(&joint_view()),
+        Home::default(),
+    ));
     core.peers
         .record_time(Side::Read, NodeId(4), NOW.mono_ms, 1);
     let read = Task::Read {
@@ -45,7 +49,7 @@ fn incoming_replica_is_not_asked_by_a_stale_read() {
 
 #[test]
 fn joint_read_needs_a_quorum_of_both_replica_sets() {
-    let joint = Core::new(CLIENT, strong(&joint_view()), Home::default());
+    let joint = unprobing(Core::new(CLIENT, strong(&joint_view()), Home::default()));
     let mut rig = start_in(joint, read());
     assert_eq!(rig.sent_since(0), [1, 2].map(|node| (node, "look")));
     rig.respond(2, 1, Err(not_sent()));

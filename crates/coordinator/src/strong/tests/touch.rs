@@ -17,7 +17,7 @@ fn touched_before(later: Change) -> StrongDone {
         since: None,
         now_ms: NOW.wall_ms,
     };
-    let own = turn(rig.ballot(), rig.machine.start.op);
+    let own = turn(rig.ballot(), rig.machine.ctx.op);
     rig.answer(1, ACCEPTED);
     for node in [2, 3] {
         rig.answer(node, preempted(u64::MAX / 2));

@@ -39,7 +39,7 @@ fn lww_history() -> Vec<State> {
 
 /// Concurrent writes, of which every third replaces the others.
 fn siblings_history() -> Vec<State> {
-    let start = begin(&mut core(), Side::Read, Level::Quorum);
+    let ctx = begin(&mut core(), Side::Read, Level::Quorum);
     let actor = Actor {
         node: NodeId(1),
         incarnation: Incarnation([1; 16]),
@@ -60,7 +60,7 @@ fn siblings_history() -> Vec<State> {
         record
             .put(&context, (write, false), (actor, Stamp::at(sequence)), 99)
             .unwrap();
-        State::of_siblings(&SiblingsDone::of(record.clone(), &start, 0, true))
+        State::of_siblings(&SiblingsDone::of(record.clone(), &ctx, 0, true))
     };
     (1..=5).map(write).collect()
 }

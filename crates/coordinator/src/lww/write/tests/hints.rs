@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::Outgoing;
+use crate::attempts::WRITE_OVERDUE_MS;
 
 fn wide(level: Level) -> Rig<WriteOperation> {
     put_by(core_of(wide_view()), level)
@@ -54,7 +55,7 @@ fn slow_replica_gets_a_hint_after_a_delay() {
     let mut rig = wide(Level::Quorum);
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    rig.pass(HINT_AFTER_MS - 1);
+    rig.pass(WRITE_OVERDUE_MS - 1);
     assert_eq!(hints(&rig), []);
     rig.pass(1);
     assert_eq!(hints(&rig), [(4, vec![3], false)]);
@@ -69,21 +70,21 @@ fn large_value_is_not_hinted_while_it_may_be_in_transit() {
     let mut view = View::clone(&wide_view());
     view.value_bytes_max = 1 << 20;
     let mut core = core_of(Arc::new(view));
-    let mut start = begin(&mut core, Side::Write, Level::Quorum);
-    start.timeout_ms = 10_000;
-    start.deadline_ms = NOW.mono_ms + 10_000;
+    let mut ctx = begin(&mut core, Side::Write, Level::Quorum);
+    ctx.timeout_ms = 10_000;
+    ctx.deadline_ms = NOW.mono_ms + 10_000;
     let origin = Origin {
-        stamp: core.next_stamp(start.hash, NOW),
-        op: start.op,
+        stamp: core.next_stamp(ctx.hash, NOW),
+        op: ctx.op,
     };
     let value = Bytes::from(vec![7; 1 << 20]);
-    let machine = WriteOperation::new(start, origin, Some(value), None);
+    let machine = WriteOperation::new(ctx, origin, Some(value), None);
     let mut rig = Rig::new(core, machine.expect("a valid write"));
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    rig.pass(2 * HINT_AFTER_MS);
+    rig.pass(2 * WRITE_OVERDUE_MS);
     assert_eq!(hints(&rig), []);
-    rig.pass(HINT_AFTER_MS);
+    rig.pass(WRITE_OVERDUE_MS);
     assert_eq!(
         hints(&rig),
         [(4, vec![3], false)],
@@ -144,7 +145,7 @@ fn available_write_succeeds_with_one_hint_for_all_replicas() {
 #[test]
 fn available_write_sends_hints_when_replicas_are_slow() {
     let mut rig = wide(Level::Available);
-    rig.pass(FALL_BACK_AFTER_MS);
+    rig.pass(50);
     assert_eq!(hints(&rig).len(), 3);
     rig.answer(2, WRITTEN);
     assert!(
