@@ -143,6 +143,10 @@ where
 
     fn wake(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
         let mut state = self.lock();
+        // A wake-up can be listed twice, or outdated. Each that ran would schedule a successor.
+        if now.mono_ms < state.armed_ms {
+            return;
+        }
         state.is_kept = state.done.is_some();
         state.armed_ms = if state.is_kept { 0 } else { u64::MAX };
         let effects = state.machine.handle_timer(core, now);
@@ -153,6 +157,10 @@ where
         let mut state = self.lock();
         let effects = state.machine.on_closing(core, now);
         self.apply_effects(&mut state, effects, out);
+    }
+
+    fn has_result(&self) -> bool {
+        self.lock().done.is_none()
     }
 
     fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool {
@@ -437,6 +445,31 @@ mod tests {
         let finished = run_parts(Span::none(), shared, machine, deadline_ms, empty);
         silent.client.close().await;
         assert_eq!(finished.now_or_never(), Some(()));
+    }
+
+    #[tokio::test]
+    async fn wakeup_that_is_listed_twice_schedules_one_successor() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let now = shared.clock.now();
+        let state = State {
+            machine: Pause {
+                until_ms: Some(now.mono_ms + 500),
+                is_over: false,
+            },
+            done: None,
+            armed_ms: now.mono_ms,
+            is_kept: false,
+        };
+        let cell = Arc::new(Cell {
+            state: Mutex::new(state),
+            deadline_ms: u64::MAX,
+        });
+        let mut out = Vec::new();
+        for _ in 0..2 {
+            Arc::clone(&cell).wake(&mut shared.core(), now, &mut out);
+        }
+        assert!(matches!(out[..], [Out::Wake(at_ms, _)] if at_ms == now.mono_ms + 500));
     }
 
     #[tokio::test]

@@ -16,7 +16,7 @@ use super::target::{Pending, Sent, Target};
 use super::transport::Transport;
 use super::under_way::InFlightRequests;
 use crate::statistics::add;
-use annulet_coordinator::client::Heard;
+use annulet_coordinator::client::{Core, Heard};
 use annulet_coordinator::policy::admission::{Buckets, Class};
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
@@ -57,14 +57,18 @@ const POLL_GRACE: Duration = Duration::from_secs(2);
 /// A remote node gets one request in flight per this much round-trip time.
 const REQUEST_EVERY_US: u64 = 4_000;
 const FAR_REQUESTS_MAX: usize = 32;
+/// The bytes of large values in flight to a node of this region, if they take 8 to 64 requests.
+const LARGE_BYTES_AIM: usize = 8 << 20;
 
 /// The limit on requests in flight. Few requests make large batches, but a message may wait for a
-/// whole round trip, so the limit grows with the node's distance.
-fn requests_max(class: Class, distance_us: u64) -> usize {
+/// whole round trip, so the limit grows with the node's distance. Large values travel alone,
+/// so a slow disk needs many in flight to sync them together.
+fn requests_max(class: Class, distance_us: u64, message_bytes: usize) -> usize {
     let by_distance = usize::try_from(distance_us / REQUEST_EVERY_US).unwrap_or(usize::MAX);
     match class {
         Class::Read | Class::Write => by_distance.clamp(2, FAR_REQUESTS_MAX),
-        Class::Large => 8,
+        Class::Large if distance_us > 0 => 8,
+        Class::Large => (LARGE_BYTES_AIM / message_bytes.max(1)).clamp(8, 64),
         Class::Queue => 64,
     }
 }
@@ -133,7 +137,19 @@ impl NodeChannel {
             self.has_carried_hints.store(true, Ordering::Relaxed);
         }
         queue.push(host.clock().mono_ms(), pending);
+        if queue.takes_check() {
+            host.runtime()
+                .spawn(Arc::clone(self).shed(Arc::clone(host)));
+        }
         self.start_worker(host, queue);
+    }
+
+    /// Fails what a large backlog [sheds](Queue::shed), so that those writes store their hints.
+    async fn shed(self: Arc<Self>, host: Arc<impl Host>) {
+        let shed = self.lock().shed();
+        let failure = SendFailure::NotSent("it is too far behind".into());
+        let each = |pending: Pending| (pending.into(), None, Err(failure.clone()));
+        host.deliver(shed.into_iter().map(each).collect(), |_, _| {});
     }
 
     /// Sends a long poll over the channel's connection. It bypasses the queue, the latency
@@ -248,7 +264,8 @@ impl NodeChannel {
     /// Starts another worker if there is work for it.
     fn start_worker(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
         let distance_us = self.distance_us.load(Ordering::Relaxed);
-        if queue.adds_worker(requests_max(self.class, distance_us)) {
+        let most = requests_max(self.class, distance_us, queue.message_bytes);
+        if queue.adds_worker(most) {
             drop(queue);
             let work = Arc::clone(self).work(Arc::clone(host));
             host.runtime().spawn(work);
@@ -267,10 +284,12 @@ impl NodeChannel {
             Class::Read => count_of(&sent) as u64,
             Class::Write | Class::Large | Class::Queue => 0,
         };
-        if reads > 0 {
-            host.core().peers.record_sent(self.node, reads);
-        }
         let sent_us = host.clock().mono_us();
+        if let Some(side) = self.side() {
+            let peers = &mut host.core().peers;
+            peers.record_sent(self.node, reads);
+            peers.record_asked(side, self.node, sent_us / 1_000);
+        }
         let exchanged = self.exchange_or_give_up(host, &sent, body, limit).await;
         if self.class == Class::Queue {
             return self.deliver_turn(host, sent, exchanged);
@@ -303,7 +322,7 @@ impl NodeChannel {
                 let each = |(sent, answer): (Sent, Answer)| (sent, Some(epoch), Ok(answer));
                 let answers = sent.into_iter().zip(reply.results).map(each).collect();
                 host.deliver(answers, |core, now| {
-                    core.peers.record_over(self.node, reads);
+                    self.record_over(core, reads);
                     // A delay since the reply must not look like a node's clock that is behind.
                     heard.round_trip_us = (now.mono_ms * 1_000).max(sent_us + waited_us) - sent_us;
                     core.record_reply(self.node, now, heard);
@@ -322,9 +341,18 @@ impl NodeChannel {
             None => {
                 add(&host.counters().cancelled, count);
                 let mut core = host.core();
-                core.peers.record_over(self.node, reads);
-                core.peers.record_cancelled(self.node, waited_us);
+                self.record_over(&mut core, reads);
+                core.peers
+                    .record_cancelled(self.node, host.clock().mono_ms(), waited_us);
             }
+        }
+    }
+
+    /// Notes the end of a request with this many reads.
+    fn record_over(&self, core: &mut Core, reads: u64) {
+        core.peers.record_over(self.node, reads);
+        if let Some(side) = self.side() {
+            core.peers.record_ended(side, self.node);
         }
     }
 
@@ -400,7 +428,7 @@ impl NodeChannel {
         let each = |sent| (sent, None, Response::Err(failure.clone()));
         let answers = sent.into_iter().map(each).collect();
         host.deliver(answers, |core, now| {
-            core.peers.record_over(self.node, reads);
+            self.record_over(core, reads);
             core.peers
                 .record_taken(self.node, self.class, 0, refused, now.mono_ms);
             if refused > 0 {

@@ -20,6 +20,8 @@ use std::collections::VecDeque;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The requests that a channel may have in flight beyond the limit of one bucket.
 const EXTRA_REQUESTS: usize = 4;
+/// Above this many queued bytes, operations that have their result give the node up.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// The messages that wait in one channel.
 #[derive(Default)]
@@ -32,6 +34,10 @@ pub(super) struct Queue {
     ahead: Line,
     is_ahead_under_way: bool,
     known: Known,
+    /// The bytes queued since the backlog was last checked.
+    unchecked_bytes: usize,
+    /// The size of its recent messages, which rises at once and falls slowly.
+    pub(super) message_bytes: usize,
     /// Tasks that are sending from this channel.
     pub(super) workers: usize,
 }
@@ -89,8 +95,7 @@ impl Line {
     }
 }
 
-/// A message's weight against the queue limit. Writers continue once a quorum has responded, so
-/// only this limit bounds the writes that pile up for a stalled node.
+/// A message's weight against the queue limit.
 fn weight(operation: &Operation) -> usize {
     match operation {
         Operation::WriteMany(many) => many.records.count(),
@@ -163,7 +168,40 @@ impl Queue {
         weight >= most || self.count() >= 2 * most
     }
 
+    /// Whether the backlog is due for a [check](Self::shed). That visits every message, so it is
+    /// due only after a quarter of the limit has been added.
+    pub(super) fn takes_check(&mut self) -> bool {
+        let is_due = self.unchecked_bytes >= BACKLOG_BYTES_MAX / 4;
+        if is_due {
+            self.unchecked_bytes = 0;
+        }
+        is_due
+    }
+
+    /// If the backlog is too large, takes out the messages for which no caller waits. Writers
+    /// continue once a quorum has responded, so these would pile up for a stalled node.
+    pub(super) fn shed(&mut self) -> Vec<Pending> {
+        let ready = self.ready.iter_mut().map(|one| &mut one.line);
+        let lines: Vec<_> = ready.chain([&mut self.ahead]).collect();
+        let messages = lines.iter().flat_map(|line| &line.messages);
+        let bytes: usize = messages.map(|(_, next)| size(&next.send.operation)).sum();
+        let mut shed = Vec::new();
+        for line in lines.into_iter().filter(|_| bytes > BACKLOG_BYTES_MAX) {
+            for waiting in std::mem::take(line).messages {
+                if waiting.1.target.has_result() {
+                    shed.push(waiting.1);
+                } else {
+                    line.push(waiting);
+                }
+            }
+        }
+        shed
+    }
+
     pub(super) fn push(&mut self, now_ms: u64, pending: Pending) {
+        let bytes = size(&pending.send.operation);
+        self.unchecked_bytes += bytes;
+        self.message_bytes = bytes.max((self.message_bytes * 7 + bytes) / 8);
         if self.known.is_behind(&pending.send) {
             return self.ahead.push((now_ms, pending));
         }

@@ -68,6 +68,8 @@ pub(crate) trait Target: Send + Sync {
     fn view(self: Arc<Self>, core: &mut Core, now: Now, view: &Arc<View>, out: &mut Vec<Out>);
     fn wake(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>);
     fn on_closing(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>);
+    /// Whether it only continues in the background.
+    fn has_result(&self) -> bool;
     /// Whether a queued message still needs to be sent.
     fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool;
 }

@@ -8,7 +8,7 @@ use annulet_protocol::message::{Load, RefusalKind};
 
 #[test]
 fn requests_in_flight_follow_the_distance_of_a_node() {
-    let limits = [0, 1, 70, 1_000].map(|ms| requests_max(Class::Write, ms * 1_000));
+    let limits = [0, 1, 70, 1_000].map(|ms| requests_max(Class::Write, ms * 1_000, 0));
     assert_eq!(limits, [2, 2, 17, FAR_REQUESTS_MAX]);
 }
 
@@ -100,4 +100,11 @@ async fn connection_attempt_outlives_a_request_timeout() {
         another.is_err(),
         "a later request opened a second connection"
     );
+}
+
+#[test]
+fn large_values_in_flight_are_limited_by_their_size_within_a_region() {
+    let limits = [100_000, 256 << 10, 16 << 20].map(|bytes| requests_max(Class::Large, 0, bytes));
+    assert_eq!(limits, [64, 32, 8]);
+    assert_eq!(requests_max(Class::Large, 70_000, 100_000), 8);
 }

@@ -35,6 +35,9 @@ impl Target for Caller {
     fn view(self: Arc<Self>, _: &mut Core, _: Now, _: &Arc<View>, _: &mut Vec<Out>) {}
     fn wake(self: Arc<Self>, _: &mut Core, _: Now, _: &mut Vec<Out>) {}
     fn on_closing(self: Arc<Self>, _: &mut Core, _: Now, _: &mut Vec<Out>) {}
+    fn has_result(&self) -> bool {
+        !self.0
+    }
     fn is_waiting(&self, _: u64, _: NodeId, _: Attempt) -> bool {
         self.0
     }
@@ -350,4 +353,25 @@ fn batch_write_counts_each_record_toward_the_queue_limit() {
         (next(&mut queue), queue.count()),
         (Some((vec![0], false)), 0)
     );
+}
+
+#[test]
+fn large_backlog_sheds_only_the_messages_without_a_caller() {
+    let key = Bytes::from(vec![0; 1 << 20]);
+    let mut queue = Queue::default();
+    let mut shed = 0;
+    for number in 0..200 {
+        let mut pending = message(number, 1, 1);
+        pending.send.operation = Operation::Read(Read::new(1, key.clone()));
+        pending.target = Arc::new(Caller(number % 50 == 0));
+        queue.push(0, pending);
+        if queue.takes_check() {
+            let taken = queue.shed();
+            assert!(taken.iter().all(|one| one.target.has_result()));
+            shed += taken.len();
+        }
+        assert!(queue.count() <= 40);
+        assert!(number >= 32 || shed == 0);
+    }
+    assert_eq!(shed + queue.count(), 200);
 }

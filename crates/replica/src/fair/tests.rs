@@ -96,7 +96,7 @@ fn turns_grow_on_a_slow_disk_but_not_after_one_slow_sync() {
     let mut turns = with_clients(&[1]);
     turns.record_batch(PUT, 0, 250_000);
     assert_eq!(turns.turn(CRAWLER, 0).records, 32);
-    (0..50).for_each(|_| turns.record_batch(PUT, 0, 4_000));
+    (0..2).for_each(|_| turns.record_batch(PUT, 0, 4_000));
     assert_eq!(turns.turn(CRAWLER, 0).records, 320);
 }
 

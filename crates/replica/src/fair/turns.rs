@@ -28,8 +28,8 @@ pub struct Turns {
     /// The two buckets that clients used last, the latest first, and until when each is active.
     clients: [(u32, u64); 2],
     rebuild_until_ms: u64,
-    /// The usual duration of a sync, and the durations of the last batch and page.
-    sync_us: u64,
+    /// The durations of the last three syncs, and of the last batch and page.
+    syncs_us: [u64; 3],
     batch_us: u64,
     page_us: u64,
     /// What the buckets wrote in the last batch.
@@ -63,8 +63,7 @@ impl Turns {
     pub fn record_batch(&mut self, written: Size, batch_us: u64, sync_us: u64) {
         self.written = written;
         self.batch_us = batch_us;
-        // It rises slowly, so that one slow sync does not enlarge the turns.
-        self.sync_us = sync_us.min(self.sync_us + self.sync_us / 8 + TURN_MIN_US / 8);
+        self.syncs_us = [sync_us, self.syncs_us[0], self.syncs_us[1]];
     }
 
     /// Takes the time that reading a page took.
@@ -98,7 +97,9 @@ impl Turns {
             return Size::BATCH;
         }
         let times = |factor| Size::new(factor, factor);
-        let per_sync = (self.sync_us / TURN_MIN_US).max(1) as usize;
+        // One slow sync must not enlarge the turns.
+        let sync_us = self.syncs_us.into_iter().min().unwrap_or(0);
+        let per_sync = (sync_us / TURN_MIN_US).max(1) as usize;
         let mut turn = TURN_MIN.with(times(per_sync), usize::saturating_mul);
         if !matches!(flow, Flow::Bucket(_)) {
             let share = self.written.with(times(SHARE_DIVISOR), usize::div_ceil);
