@@ -20,6 +20,10 @@ use bytes::Bytes;
 use rand::Rng;
 use std::sync::Arc;
 
+fn side(is_read: bool) -> Side {
+    if is_read { Side::Read } else { Side::Write }
+}
+
 impl World {
     /// Sends the queued messages.
     pub(crate) fn client_sends(&mut self, client: usize, life: u32) {
@@ -102,10 +106,16 @@ impl World {
             let reads = request.operations.len() as u64;
             self.clients[client].core.peers.record_sent(node, reads);
         }
+        if Class::of(&request.operations[0]) != Class::Queue {
+            let now_ms = self.client_now(client).mono_ms;
+            let peers = &mut self.clients[client].core.peers;
+            peers.record_asked(side(is_read), node, now_ms);
+        }
         let timeout_ms = self.scenario.timeout_ms.min(u64::from(budget_ms) + 1);
         self.schedule(timeout_ms * 1_000, Event::CallFails { client, life, call });
         let link = Link::Request(client, server);
         let unreachable = self.network.is_cut(link) && self.rng.random_bool(0.5)
+            || self.network.refusing == Some(server)
             || matches!(self.servers[server].state, State::Down | State::Perished);
         if unreachable {
             self.record_unreachable(server);
@@ -130,7 +140,8 @@ impl World {
                 from,
                 bytes,
             };
-            self.schedule(delay_us, event);
+            let lag_us = self.network.lag_us(server, self.now_us);
+            self.schedule(delay_us + lag_us, event);
         }
     }
 
@@ -173,6 +184,7 @@ impl World {
         if is_read {
             at.core.peers.record_over(node, messages.len() as u64);
         }
+        at.core.peers.record_ended(side(is_read), node);
         at.core.record_failure(node);
         let name = if sent { "unanswered" } else { "not_sent" };
         self.coverage.hit("network", name);
@@ -205,7 +217,9 @@ impl World {
         let server = known.server;
         let known_read = known.is_read;
         let took_us = self.now_us - known.sent_us;
-        if !in_time {
+        if in_time {
+            at.core.peers.record_ended(side(known_read), messages[0].1);
+        } else {
             self.coverage.hit("network", "late_reply");
         }
         let reply = match bytes {
@@ -224,7 +238,7 @@ impl World {
                 round_trip_us: took_us,
                 time_ms: reply.time_ms,
                 load: reply.load,
-                compared: Some(if known_read { Side::Read } else { Side::Write }),
+                compared: Some(side(known_read)),
             };
             let core = &mut self.clients[client].core;
             // These clients never wait for a second node, so that wrong timestamps stay common.

@@ -56,6 +56,8 @@ pub(crate) struct Client {
     wake_us: Option<Micros>,
     pub(crate) wanted_epoch: u64,
     pub(crate) fetching: bool,
+    /// How often a timer of its operations has fired.
+    pub(crate) wakeups: usize,
 }
 
 /// A request that was sent.
@@ -354,6 +356,7 @@ impl Client {
             wake_us: None,
             wanted_epoch: 0,
             fetching: false,
+            wakeups: 0,
         }
     }
 
@@ -470,6 +473,7 @@ impl World {
         let wakes = &self.clients[client].wakes;
         let due = wakes.range(..=(now.mono_ms, u64::MAX));
         let due: BTreeSet<_> = due.map(|(_, op)| *op).collect();
+        self.clients[client].wakeups += due.len();
         for op in due {
             let Client {
                 core, operations, ..

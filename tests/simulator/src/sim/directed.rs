@@ -6,7 +6,9 @@
 //! # Layout
 //! - this file: the steps that scripts are made of
 //! - `eviction`, `moves`, `purging`, `recovery`: the scripts
+//! - `degraded`: what calls cost beside a faulty replica
 
+pub mod degraded;
 pub mod eviction;
 pub mod moves;
 pub mod purging;

@@ -27,6 +27,21 @@ pub(crate) struct Network {
     cut: BTreeSet<(Link, u64)>,
     /// When the link from one region to another will have sent its queued messages.
     idle_at_us: BTreeMap<(usize, usize), Micros>,
+    /// The node that is late in taking its clients' requests.
+    pub(crate) lagging: Option<(usize, Lag)>,
+    /// The node that refuses their connections.
+    pub(crate) refusing: Option<usize>,
+}
+
+/// How a node delays requests.
+#[derive(Clone, Copy, Debug)]
+pub enum Lag {
+    /// By 20 ms each.
+    Slow,
+    /// For longer than any timeout.
+    Frozen,
+    /// It pauses for the first 80 ms of each 500.
+    Stuttering,
 }
 
 /// The bandwidth of the links between regions, for messages between nodes.
@@ -50,6 +65,18 @@ impl Network {
             rates,
             cut: BTreeSet::new(),
             idle_at_us: BTreeMap::new(),
+            lagging: None,
+            refusing: None,
+        }
+    }
+
+    /// How long a request that is sent now waits at this node.
+    pub(crate) fn lag_us(&self, server: usize, now_us: Micros) -> Micros {
+        match self.lagging.filter(|(lagging, _)| *lagging == server) {
+            Some((_, Lag::Slow)) => 20_000,
+            Some((_, Lag::Frozen)) => 60_000_000,
+            Some((_, Lag::Stuttering)) => 80_000u64.saturating_sub(now_us % 500_000),
+            None => 0,
         }
     }
 
@@ -123,6 +150,7 @@ impl Network {
     /// Heals all links. From now on no message is lost, duplicated or late.
     pub(crate) fn calm(&mut self) {
         self.cut.clear();
+        (self.lagging, self.refusing) = (None, None);
         self.rates.thin_links = None;
         self.rates.lost = 0.0;
         self.rates.duplicated = 0.0;

@@ -6,6 +6,7 @@ mod batch;
 mod bucket_moves;
 mod clocks;
 mod control;
+mod degraded;
 mod elastic;
 #[cfg(feature = "faults")]
 mod faults;
