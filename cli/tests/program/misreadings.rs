@@ -88,18 +88,23 @@ fn an_ambiguous_file_stores_nothing_until_it_gets_the_flag_that_the_refusal_name
     .enumerate()
     {
         dev.place.write("rows", file);
-        let import = format!("import rows --prefix {case}: --format {flags}");
-        let get = || run(&dev, &format!("get {case}:k --json"));
-        if let Some(flag) = settling.split_whitespace().next() {
-            let refused = run(&dev, &import).expect(2);
-            assert!(refused.stderr.contains(flag), "{import}: {refused:?}");
-            get().expect(1);
-        }
-        let done = run(&dev, &format!("{import} {settling}")).expect(0);
-        assert!(!done.stderr.contains("quot"), "{done:?}");
-        let entry = get().expect(0).object();
-        assert_eq!(entry["expires_at_ms"].is_u64(), expires, "{import}");
+        check_settled(&dev, case, flags, settling, expires);
     }
+}
+
+/// The file `rows` is refused unless it gets the `settling` flag.
+fn check_settled(dev: &Dev, case: usize, flags: &str, settling: &str, expires: bool) {
+    let import = format!("import rows --prefix {case}: --format {flags}");
+    let get = || run(dev, &format!("get {case}:k --json"));
+    if let Some(flag) = settling.split_whitespace().next() {
+        let refused = run(dev, &import).expect(2);
+        assert!(refused.stderr.contains(flag), "{import}: {refused:?}");
+        get().expect(1);
+    }
+    let done = run(dev, &format!("{import} {settling}")).expect(0);
+    assert!(!done.stderr.contains("quot"), "{done:?}");
+    let entry = get().expect(0).object();
+    assert_eq!(entry["expires_at_ms"].is_u64(), expires, "{import}");
 }
 
 #[test]

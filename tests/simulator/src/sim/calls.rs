@@ -102,15 +102,7 @@ impl World {
                 open: true,
             },
         );
-        if is_read {
-            let reads = request.operations.len() as u64;
-            self.clients[client].core.peers.record_sent(node, reads);
-        }
-        if Class::of(&request.operations[0]) != Class::Queue {
-            let now_ms = self.client_now(client).mono_ms;
-            let peers = &mut self.clients[client].core.peers;
-            peers.record_asked(side(is_read), node, now_ms);
-        }
+        self.record_request(client, node, &request, is_read);
         let timeout_ms = self.scenario.timeout_ms.min(u64::from(budget_ms) + 1);
         self.schedule(timeout_ms * 1_000, Event::CallFails { client, life, call });
         let link = Link::Request(client, server);
@@ -142,6 +134,17 @@ impl World {
             };
             let lag_us = self.network.lag_us(server, self.now_us);
             self.schedule(delay_us + lag_us, event);
+        }
+    }
+
+    fn record_request(&mut self, client: usize, node: NodeId, request: &Request, is_read: bool) {
+        let now_ms = self.client_now(client).mono_ms;
+        let peers = &mut self.clients[client].core.peers;
+        if is_read {
+            peers.record_sent(node, request.operations.len() as u64);
+        }
+        if Class::of(&request.operations[0]) != Class::Queue {
+            peers.record_asked(side(is_read), node, now_ms);
         }
     }
 
