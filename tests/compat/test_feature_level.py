@@ -49,11 +49,12 @@ def test_a_new_node_stays_unready_and_names_the_nodes_that_hold_the_level(
         wait_for("the names", lambda: all(f"{at} (level 1)" in log.read_text() for at in others))
         assert cluster.request(1, "GET", "/readyz")[0] == 503
         features = cluster.cli("cluster", "status", code=None)["features"]
-        assert [(one["address"], one["level"]) for one in features["holdouts"]] == [
-            (address, 1) for address in others
-        ]
+        assert {one["address"]: one["level"] for one in features["holdouts"]} == dict.fromkeys(
+            others, 1
+        )
         status = current.run("cluster", "status", profile=cluster.profile, code=None).stdout
-        assert f"is waiting for: {others[0]} (level 1)" in status
+        assert "is waiting for: " in status
+        assert all(f"{address} (level 1)" in status for address in others)
         for build in (current, released):
             assert build.run("get", "k", profile=cluster.profile).stdout == "v"
 
