@@ -25,7 +25,7 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct Statistics {
             $( $(#[$meta])* pub $name: u64, )+
-            /// Reads and Paxos prepares that were also sent to another replica because the first was slow.
+            /// Reads and Paxos prepares that also went to another replica, as the first was slow.
             pub hedges: u64,
             /// Probes sent to measure replicas that reads do not otherwise contact.
             pub trials: u64,

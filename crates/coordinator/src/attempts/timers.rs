@@ -61,7 +61,8 @@ impl Replicas {
             _ => None,
         };
         let own = self.list.iter().filter_map(at_ms);
-        own.chain(self.next_hedge_ms()).min()
+        let hedge_ms = self.next(|_| true).and_then(|_| self.next_hedge_ms());
+        own.chain(hedge_ms).min()
     }
 
     /// Limits the patience for the rest of the phase. `None` restores that of the plan.
@@ -92,8 +93,8 @@ impl Replicas {
     }
 
     fn next_hedge_ms(&self) -> Option<u64> {
-        self.next(|_| self.may_hedge)?;
-        self.list.iter().filter_map(Replica::hedge_at_ms).min()
+        let times = self.list.iter().filter(|_| self.may_hedge);
+        times.filter_map(Replica::hedge_at_ms).min()
     }
 }
 

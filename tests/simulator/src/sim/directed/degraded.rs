@@ -9,8 +9,9 @@ use crate::sim::world::{Event, GROUP, SIBLINGS, STRONG};
 use crate::sim::{Options, Violation};
 use annulet_protocol::register::Condition;
 
-/// The calls before the fault, and those during it.
-const CALLS: usize = 200;
+/// The calls before the fault, and those during it. Two keys can hold as many siblings.
+const WARM_UP: usize = 48;
+const CALLS: usize = 150;
 /// The time from the start of one call to that of the next.
 const GAP_MS: u64 = 5;
 
@@ -54,14 +55,14 @@ pub fn measure(
         Options::default(),
     );
     stage.wait(200)?;
-    stage.run_calls(workload)?;
+    stage.run_calls(workload, WARM_UP)?;
     let faulty = stage.replicas[replica];
     match lag {
         Some(lag) => stage.world.network.lagging = Some((faulty, lag)),
         None => stage.world.network.refusing = Some(faulty),
     }
     let (wakeups, messages) = stage.work();
-    let mut latencies_us = stage.run_calls(workload)?;
+    let mut latencies_us = stage.run_calls(workload, CALLS)?;
     latencies_us.sort_unstable();
     stage.wait_until(|stage| stage.world.clients[0].operations.is_empty())?;
     let after = stage.work();
@@ -83,11 +84,11 @@ impl Stage {
     }
 
     /// Makes one call at a time, and returns their durations.
-    fn run_calls(&mut self, workload: Workload) -> Result<Vec<u64>, Box<Violation>> {
+    fn run_calls(&mut self, workload: Workload, count: usize) -> Result<Vec<u64>, Box<Violation>> {
         let mut latencies_us = Vec::new();
-        for _ in 0..CALLS {
+        for number in 0..count {
             let began_us = self.world.now_us;
-            self.run_call(workload)?;
+            self.run_call(workload, number % 2)?;
             let took_us = self.world.now_us - began_us;
             latencies_us.push(took_us);
             self.wait(GAP_MS.saturating_sub(took_us / 1_000))?;
@@ -95,7 +96,7 @@ impl Stage {
         Ok(latencies_us)
     }
 
-    fn run_call(&mut self, workload: Workload) -> Step {
+    fn run_call(&mut self, workload: Workload, key: usize) -> Step {
         let read = Ask::Read {
             head_only: false,
             stale: false,
@@ -117,7 +118,7 @@ impl Stage {
         let bucket = self.world.operator.view.bucket(bucket).cloned();
         let app_call = AppCall {
             bucket: bucket.expect("the bucket is never deleted"),
-            key: 0,
+            key,
             level: None,
             timeout_ms: TIMEOUT_MS,
             action,
