@@ -22,8 +22,8 @@ impl FallbackList {
         self.wanted = (self.wanted * 4).max(FALLBACKS_FIRST);
         let home = ctx.home.unwrap_or(0);
         let replicas = ctx.replicas();
-        let mut more = replicas.fallbacks(&ctx.view, ctx.hash, home, self.wanted);
-        more.drain(..self.listed);
+        let all = replicas.fallbacks(&ctx.view, ctx.hash, home, self.wanted);
+        let mut more: Vec<_> = all.into_iter().skip(self.listed).collect();
         self.listed += more.len();
         more.sort_by_key(|node| core.peers.is_down(*node));
         more

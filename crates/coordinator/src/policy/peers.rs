@@ -37,8 +37,8 @@ const REPORTED_FULL: u64 = 256;
 const OWN_FULL: u64 = 64;
 /// The score difference, in doublings, at which one peer is much slower than another.
 const MUCH: u32 = 3;
-/// A peer that has answered before is unresponsive once a reply is late by this much.
-const UNRESPONSIVE_US: u64 = 20_000;
+/// A peer is unresponsive once a reply is late by this much.
+const UNRESPONSIVE_US: u64 = 200_000;
 
 /// The latency, load and failure state of each node, as this client has observed them.
 #[derive(Clone, Debug, Default)]
@@ -265,8 +265,7 @@ impl Peers {
     pub fn is_unresponsive(&self, node: NodeId, now_ms: u64) -> bool {
         self.peers.get(&node).is_some_and(|peer| {
             let times = peer.writes;
-            let is_new = times.asked_ms.is_some() && peer.epoch == 0;
-            peer.failed || is_new || times.silent_us(now_ms) > late_us(times.us) + UNRESPONSIVE_US
+            peer.failed || times.silent_us(now_ms) > late_us(times.us) + UNRESPONSIVE_US
         })
     }
 
