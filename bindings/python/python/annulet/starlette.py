@@ -202,11 +202,14 @@ class RateLimit:
         self._counters = Counters(Store(_LIMITS, url, key_prefix, options, blocking=False))
         self._limit = limit
         self._window = seconds("window", window, 0.001)
+        # The short form is rounded, and different windows must share no key.
+        short = f"{self._window:g}"
+        self._name = f"{limit}/{short if float(short) == self._window else self._window}"
         self._key = key or _address
         self._ignores_exceptions = ignore_exceptions
 
     async def __call__(self, request: HTTPConnection) -> None:
-        key = f"{self._limit}/{self._window:.15g}/{self._key(request)}"
+        key = f"{self._name}/{self._key(request)}"
         try:
             count = await self._counters.add(key, 1, self._limit, self._window)
         except _OUTAGE as error:
