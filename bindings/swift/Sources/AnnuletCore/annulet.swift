@@ -2777,14 +2777,12 @@ public func FfiConverterTypeBucketChanges_lower(_ value: BucketChanges) -> RustB
 public struct BucketMoveOptions: Equatable, Hashable {
     public var replicas: Int64?
     public var regions: [String]?
-    public var clientsUpgraded: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(replicas: Int64?, regions: [String]?, clientsUpgraded: Bool) {
+    public init(replicas: Int64?, regions: [String]?) {
         self.replicas = replicas
         self.regions = regions
-        self.clientsUpgraded = clientsUpgraded
     }
 
     
@@ -2804,15 +2802,13 @@ public struct FfiConverterTypeBucketMoveOptions: FfiConverterRustBuffer {
         return
             try BucketMoveOptions(
                 replicas: FfiConverterOptionInt64.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf), 
-                clientsUpgraded: FfiConverterBool.read(from: &buf)
+                regions: FfiConverterOptionSequenceString.read(from: &buf)
         )
     }
 
     public static func write(_ value: BucketMoveOptions, into buf: inout [UInt8]) {
         FfiConverterOptionInt64.write(value.replicas, into: &buf)
         FfiConverterOptionSequenceString.write(value.regions, into: &buf)
-        FfiConverterBool.write(value.clientsUpgraded, into: &buf)
     }
 }
 
