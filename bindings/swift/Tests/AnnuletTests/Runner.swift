@@ -48,7 +48,7 @@ actor Runner {
             shown = .failed(error)
         } catch let error as AnnuletError where step["raises"] != nil {
             try expect(.object(["fails": step["raises"] ?? .null]), .failed(error))
-            shown = .each((error.results ?? []).map { self.shown($0, Shown.written) })
+            shown = .each((error.results ?? []).map { AnnuletTests.shown($0, Shown.written) })
             hasRaised = true
         }
         if step["raises"] != nil && !hasRaised { throw Unexpected("the call did not throw") }
