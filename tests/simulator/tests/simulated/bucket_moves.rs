@@ -17,7 +17,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn moving_buckets_keep_every_guarantee() {
-    SEEDS.run_with_pins(&[29, 36, 78]);
+    SEEDS.run_with_pins(&[29, 36, 78, 90]);
 }
 
 #[test]
@@ -36,7 +36,7 @@ mod faults {
     #[test]
     fn shrinking_to_a_replica_that_has_not_recovered_is_detected() {
         assert_detected_with_moves(
-            4_000_000_000_005,
+            6_000_000_000_005,
             Fault::Copy(Stream::UnrecoveredCounted),
             LOST,
         );

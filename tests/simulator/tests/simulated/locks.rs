@@ -61,7 +61,7 @@ mod faults {
 
     #[test]
     fn unconditional_renewal_makes_two_holders() {
-        check(51, Client::LockRenewedBlindly, "exclusion");
+        check(101, Client::LockRenewedBlindly, "exclusion");
     }
 
     #[test]
@@ -71,7 +71,7 @@ mod faults {
 
     #[test]
     fn adopting_another_claim_repeats_a_token() {
-        check(8, Client::LockShared, "fencing");
+        check(11, Client::LockShared, "fencing");
     }
 
     #[test]

@@ -76,13 +76,13 @@ mod faults {
     #[test]
     fn injected_client_faults_are_detected() {
         let missed: Vec<_> = [
-            (Fault::PromisesIgnored, 143),
-            (Fault::ReservationStretched, 15_538),
-            (Fault::ReservedEarly, 4_122),
-            (Fault::ConditionFirst, 4),
-            (Fault::ExpiryUnsettled, 1_011),
-            (Fault::ReadUnsettled, 4_710),
-            (Fault::OneAccepts, 9),
+            (Fault::PromisesIgnored, 386),
+            (Fault::ReservationStretched, 15_644),
+            (Fault::ReservedEarly, 5_581),
+            (Fault::ConditionFirst, 7),
+            (Fault::ExpiryUnsettled, 1_053),
+            (Fault::ReadUnsettled, 5_400),
+            (Fault::OneAccepts, 10),
         ]
         .into_iter()
         .filter(|(fault, hint)| !is_detected(*hint, |setup| setup.client_fault = Some(*fault)))
@@ -93,6 +93,6 @@ mod faults {
     #[test]
     fn replica_that_breaks_its_promises_is_detected() {
         let fault = OwnerFault::AcceptUnpromised;
-        assert!(is_detected(0, |setup| setup.replica_fault = Some(fault)));
+        assert!(is_detected(1, |setup| setup.replica_fault = Some(fault)));
     }
 }

@@ -15,7 +15,11 @@ use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
-    assert_detected(7_490, Fault::Replica(Replica::BehindServes), LOST);
+    assert_detected(
+        20_000_000_007_490,
+        Fault::Replica(Replica::BehindServes),
+        LOST,
+    );
 }
 
 #[test]
@@ -26,7 +30,7 @@ fn streaming_from_only_one_replica_is_detected() {
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
     assert_detected(
-        92_000_000_006_173,
+        124_000_000_006_173,
         Fault::Replica(Replica::CopiedUnfenced),
         LOST,
     );
@@ -35,7 +39,7 @@ fn streaming_from_an_unfenced_replica_is_detected() {
 #[test]
 fn closing_a_move_before_all_replicas_finish_is_detected() {
     assert_detected(
-        176_000_000_000_190,
+        291_000_000_000_190,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -43,7 +47,7 @@ fn closing_a_move_before_all_replicas_finish_is_detected() {
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    assert_detected(26_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(32_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -120,19 +124,23 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    assert_detected(551_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(672_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
 fn keeping_stale_data_in_a_gained_range_is_detected() {
     let oracles = ["ghost", "phantom", "resurrected"];
-    assert_detected(0, Fault::Lists(ListsFault::RangeKept), &oracles);
+    assert_detected(
+        1_000_000_000_000,
+        Fault::Lists(ListsFault::RangeKept),
+        &oracles,
+    );
 }
 
 #[test]
 fn streaming_without_paxos_promises_is_detected() {
     assert_detected(
-        3_000_000_000_057,
+        4_000_000_000_057,
         Fault::Replica(Replica::PromisesLeft),
         &["carried"],
     );
@@ -141,7 +149,7 @@ fn streaming_without_paxos_promises_is_detected() {
 #[test]
 fn dropping_a_range_without_draining_it_is_detected() {
     assert_detected(
-        28_000_000_000_603,
+        75_000_000_000_603,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

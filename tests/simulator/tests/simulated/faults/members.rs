@@ -6,13 +6,13 @@ use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn joining_node_that_streams_from_one_replica_is_detected() {
-    assert_detected_with_members(140_000_000_001_533, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected_with_members(471, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn empty_node_that_returns_under_its_old_id_is_detected() {
     assert_detected_with_members(
-        3_000_000_000_005,
+        9_000_000_000_005,
         Fault::Lists(ListsFault::EmptyReturns),
         LOST,
     );
@@ -21,7 +21,7 @@ fn empty_node_that_returns_under_its_old_id_is_detected() {
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
     assert_detected_with_members(
-        82_000_000_002_704,
+        129_000_000_002_704,
         Fault::Lists(ListsFault::OldReturns),
         LOST,
     );
@@ -30,7 +30,7 @@ fn serving_from_a_rolled_back_disk_is_detected() {
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
     assert_detected_with_members(
-        218_000_000_000_667,
+        232_000_000_000_667,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -39,7 +39,7 @@ fn closing_a_move_to_a_joining_node_early_is_detected() {
 #[test]
 fn removing_a_node_before_it_has_drained_is_detected() {
     assert_detected_with_members(
-        11_000_000_000_588,
+        104_000_000_000_588,
         Fault::Lists(ListsFault::GoneEarly),
         &["carried"],
     );
@@ -48,7 +48,7 @@ fn removing_a_node_before_it_has_drained_is_detected() {
 #[test]
 fn decommissioning_node_that_drops_undrained_data_is_detected() {
     assert_detected_with_members(
-        35_000_000_000_118,
+        68_000_000_000_118,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

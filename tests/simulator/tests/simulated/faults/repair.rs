@@ -23,7 +23,7 @@ fn assert_detected_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str
 #[test]
 fn storing_a_write_below_the_closed_mark_is_detected() {
     assert_detected_with_repair(
-        155,
+        1_000_000_000_155,
         Fault::Replica(Replica::ClosedIgnored),
         &["resurrected"],
     );

@@ -9,7 +9,7 @@ use annulet_simulator::sim::detection::{assert_detected, assert_detected_with_ba
 #[test]
 fn acknowledging_before_the_sync_is_detected() {
     assert_detected(
-        4_000_000_000_028,
+        20_000_000_000_028,
         Fault::Replica(Replica::AckBeforeSync),
         &["lost", "monotonic", "resurrected"],
     );
@@ -18,7 +18,7 @@ fn acknowledging_before_the_sync_is_detected() {
 #[test]
 fn reading_unsynced_data_is_detected() {
     assert_detected(
-        51_000_000_003_285,
+        304_000_000_003_285,
         Fault::Replica(Replica::ReadsPassTheGate),
         &["monotonic", "resurrected"],
     );
@@ -44,7 +44,7 @@ fn overwriting_a_newer_record_is_detected() {
 #[test]
 fn serving_requests_from_a_stale_epoch_is_detected() {
     assert_detected(
-        2_000_000_000_000,
+        3_000_000_000_000,
         Fault::Replica(Replica::Unfenced),
         &["probe", "lost", "monotonic"],
     );
@@ -68,7 +68,7 @@ fn accepting_writes_on_a_full_disk_is_detected() {
 fn acknowledging_a_hint_without_storing_it_is_detected() {
     let oracles = ["handed-over"];
     assert_detected(
-        13_000_000_002_980,
+        39_000_000_002_980,
         Fault::Replica(Replica::HintsForgotten),
         &oracles,
     );
@@ -78,7 +78,7 @@ fn acknowledging_a_hint_without_storing_it_is_detected() {
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     assert_detected(
-        76_000_000_000_429,
+        84_000_000_000_429,
         Fault::Replica(Replica::TouchRewinds),
         &oracles,
     );
@@ -101,7 +101,7 @@ fn counting_hints_towards_a_strict_quorum_is_detected() {
 #[test]
 fn value_returned_with_another_records_header_is_detected() {
     assert_detected(
-        47_000_000_000_199,
+        77_000_000_000_199,
         Fault::Client(Client::DigestTrusted),
         &["phantom"],
     );
@@ -119,12 +119,16 @@ fn scanning_past_a_truncated_reply_is_detected() {
 
 #[test]
 fn stale_read_in_a_session_is_detected() {
-    assert_detected(674, Fault::Client(Client::SessionIgnored), &["session"]);
+    assert_detected(
+        6_000_000_000_674,
+        Fault::Client(Client::SessionIgnored),
+        &["session"],
+    );
 }
 
 #[test]
 fn scan_that_ignores_its_session_is_detected() {
-    assert_detected(2_000_000_000_007, Fault::ScanAlone, &["session"]);
+    assert_detected(3_000_000_000_007, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
@@ -145,7 +149,7 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     assert_detected(
-        87_000_000_000_830,
+        92_000_000_000_830,
         Fault::Replica(Replica::BaseIgnored),
         &oracles,
     );
@@ -154,7 +158,7 @@ fn merge_that_ignores_the_base_is_detected() {
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
     assert_detected(
-        5_000_000_000_006,
+        7_000_000_000_006,
         Fault::Client(Client::OpIdForgotten),
         &["twice"],
     );
@@ -168,7 +172,7 @@ fn replicating_a_sibling_without_its_record_is_detected() {
 #[test]
 fn cancelling_background_replication_early_is_detected() {
     assert_detected(
-        3_000_000_000_469,
+        6_000_000_000_469,
         Fault::Client(Client::ReplicatedEarly),
         &["spread"],
     );
@@ -195,7 +199,7 @@ fn skipping_read_repair_is_detected() {
 #[test]
 fn read_repair_of_too_few_replicas_is_detected() {
     assert_detected(
-        35_000_000_004_081,
+        172_000_000_004_081,
         Fault::Client(Client::RepairOfWrites),
         &["monotonic", "resurrected"],
     );
@@ -204,7 +208,7 @@ fn read_repair_of_too_few_replicas_is_detected() {
 #[test]
 fn returning_before_read_repair_completes_is_detected() {
     assert_detected(
-        9_000_000_000_002,
+        11_000_000_000_002,
         Fault::Client(Client::RepairNotAwaited),
         &["monotonic", "resurrected"],
     );
@@ -212,7 +216,11 @@ fn returning_before_read_repair_completes_is_detected() {
 
 #[test]
 fn returning_expired_values_is_detected() {
-    assert_detected(1, Fault::Client(Client::ExpiryIgnored), &["expired"]);
+    assert_detected(
+        2_000_000_000_001,
+        Fault::Client(Client::ExpiryIgnored),
+        &["expired"],
+    );
 }
 
 #[test]
@@ -233,7 +241,7 @@ fn quorum_that_mixes_two_epochs_is_detected() {
 fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
     assert_detected(
-        12_000_000_000_000,
+        20_000_000_000_000,
         Fault::Client(Client::NextListsRead),
         &oracles,
     );
@@ -242,14 +250,18 @@ fn joint_read_of_only_the_new_replicas_is_detected() {
 #[test]
 fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
-    assert_detected(1_481, Fault::Client(Client::NewcomerAlone), &oracles);
+    assert_detected(
+        13_000_000_001_481,
+        Fault::Client(Client::NewcomerAlone),
+        &oracles,
+    );
 }
 
 #[test]
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     assert_detected(
-        455_000_000_003_688,
+        762_000_000_003_688,
         Fault::Client(Client::CurrentListsWritten),
         &oracles,
     );
@@ -267,7 +279,7 @@ fn write_falsely_reported_as_not_applied_is_detected() {
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
     assert_detected(
-        8_000_000_002_827,
+        58_000_000_002_827,
         Fault::Client(Client::ChecksumIgnored),
         &["phantom"],
     );
@@ -287,7 +299,7 @@ fn losing_metadata_votes_in_a_crash_is_detected() {
 fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
     let oracles = ["promise", "agreement"];
     assert_detected(
-        72,
+        1_000_000_000_072,
         Fault::Metadata(MetadataFault::AcceptsBelowPromises),
         &oracles,
     );
@@ -314,7 +326,7 @@ fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
 #[test]
 fn losing_paxos_promises_in_a_crash_is_detected() {
     assert_detected(
-        3_000_000_000_958,
+        133_000_000_000_958,
         Fault::Replica(Replica::PromisesForgotten),
         STRONG,
     );
@@ -323,7 +335,7 @@ fn losing_paxos_promises_in_a_crash_is_detected() {
 #[test]
 fn strong_read_that_ignores_a_round_in_progress_is_detected() {
     assert_detected(
-        23_000_000_000_570,
+        33_000_000_000_570,
         Fault::Client(Client::PromisesIgnored),
         STRONG,
     );
@@ -337,7 +349,7 @@ fn mistaking_a_promise_for_a_reservation_is_detected() {
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
     assert_detected(
-        19_000_000_000_519,
+        135_000_000_000_519,
         Fault::Client(Client::ReservedEarly),
         STRONG,
     );
@@ -359,7 +371,11 @@ fn reporting_an_uncommitted_expiry_is_detected() {
 
 #[test]
 fn strong_read_of_uncommitted_state_is_detected() {
-    assert_detected(46, Fault::Client(Client::ReadUnsettled), STRONG);
+    assert_detected(
+        1_000_000_000_046,
+        Fault::Client(Client::ReadUnsettled),
+        STRONG,
+    );
 }
 
 #[test]
@@ -374,7 +390,7 @@ fn committing_a_round_on_one_acceptance_is_detected() {
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
     assert_detected(
-        233_000_000_000_226,
+        436_000_000_000_226,
         Fault::Client(Client::ProposalForgotten),
         STRONG,
     );
@@ -386,7 +402,11 @@ const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twice"];
 #[test]
 fn batched_read_that_trusts_the_first_replica_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected"];
-    assert_detected_with_batches(27, Fault::Client(Client::HeadsNotCompared), &oracles);
+    assert_detected_with_batches(
+        16_000_000_000_027,
+        Fault::Client(Client::HeadsNotCompared),
+        &oracles,
+    );
 }
 
 #[test]
