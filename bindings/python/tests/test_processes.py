@@ -515,7 +515,7 @@ def test_the_interpreter_ends_while_native_code_has_called_a_daemon_thread_back(
 
         threading.Thread(target=lambda: {call}, daemon=True).start()
         assert has_entered.wait(30)
-        # The process goes on for a while after the interpreter.
+        # Keep the process alive for 300 ms after the interpreter has exited.
         libc = ctypes.CDLL(None)
         libc.__cxa_atexit(libc.usleep, 300_000, None)
         print("done")
