@@ -15,6 +15,7 @@ use crate::session::Session;
 use crate::statistics::Statistics;
 use annulet_coordinator::Result;
 use annulet_coordinator::SendFailure;
+use annulet_coordinator::lww::write::CLOSING_UNHEARD_HINT_AFTER_MS;
 use annulet_coordinator::policy::breaker::Breaker;
 use annulet_protocol::codec;
 use annulet_protocol::hints::HintsReport;
@@ -34,6 +35,8 @@ const PROBE_MAX: Duration = Duration::from_secs(2);
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The part of that which a single silent replica gets.
 const DRAIN_ONE_NODE_MS: u64 = 200;
+/// The same if it has never answered. Its hints have been sent by then.
+const DRAIN_UNHEARD_NODE_MS: u64 = CLOSING_UNHEARD_HINT_AFTER_MS + 5;
 const DRAIN_POLL: Duration = Duration::from_millis(1);
 /// The most nodes that are queried concurrently.
 const PROBES_AT_ONCE: usize = 512;
@@ -478,10 +481,9 @@ impl Client {
         let began_ms = self.shared().clock.mono_ms();
         let drained = async {
             loop {
-                let is_late = self.shared().clock.mono_ms() - began_ms >= DRAIN_ONE_NODE_MS;
+                let waited_ms = self.shared().clock.mono_ms() - began_ms;
                 self.shared().on_closing();
-                // Writes to several regions wait longer before they leave hints.
-                if self.is_drained(is_late && self.view().table.regions.len() == 1) {
+                if self.is_drained(waited_ms) {
                     break;
                 }
                 tokio::time::sleep(DRAIN_POLL).await;
@@ -495,14 +497,24 @@ impl Client {
         }
     }
 
-    /// Whether nothing is in flight, or if `is_late`, only messages to one replica. The other nodes
-    /// have then stored the hints for it.
-    fn is_drained(&self, is_late: bool) -> bool {
+    /// Whether nothing is in flight, or only messages to one replica that has had its time. The
+    /// other nodes have then stored the hints for it.
+    fn is_drained(&self, waited_ms: u64) -> bool {
+        let is_late = |node| {
+            let has_answered = self.shared().core().peers.has_answered(node);
+            let most_ms = if has_answered {
+                DRAIN_ONE_NODE_MS
+            } else {
+                DRAIN_UNHEARD_NODE_MS
+            };
+            // Writes to several regions wait longer before they leave hints.
+            waited_ms >= most_ms && self.view().table.regions.len() == 1
+        };
         let channels = self.shared().pool.channels();
         let busy = channels.iter().filter(|channel| channel.is_busy());
         let mut nodes = busy.map(|channel| channel.plain_replica());
         let first = nodes.next();
-        let is_spared = |first: Option<_>| is_late && first.is_some() && nodes.all(|n| n == first);
+        let is_spared = |first: Option<_>| first.is_some_and(is_late) && nodes.all(|n| n == first);
         !self.shared().writes.leases.is_busy() && first.is_none_or(is_spared)
     }
 

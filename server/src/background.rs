@@ -142,6 +142,7 @@ fn settings(limits: &Limits) -> Settings {
         moves: throttle::Limits {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             bytes_per_second_min: limits.copy_bytes_per_second_min,
+            rebuild_bytes_per_second_min: limits.rebuild_bytes_per_second_min,
         },
         max_bytes: None,
     }

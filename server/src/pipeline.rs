@@ -48,6 +48,7 @@ use crate::storage::Engine;
 use crate::storage::read_ahead::ReadAheads;
 use annulet_protocol::bucket::Durability;
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
+use annulet_protocol::record::Version;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
@@ -56,6 +57,7 @@ use annulet_replica::hints::forward::Forwarder;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::RangeMarks;
+use annulet_replica::rules::overwritten::{self, Overwritten};
 use annulet_replica::rules::{Mutation, Replica, RequestContext};
 use annulet_replica::storage::{Batch, StoreError};
 use annulet_replica::workers;
@@ -98,6 +100,7 @@ struct Shared {
     turns: Mutex<Turns>,
     commits: GroupCommit,
     changes: Changes,
+    overwritten: Overwritten,
     read_aheads: ReadAheads,
     /// Bounds the large values that are being read from disk.
     reading: Gate,
@@ -177,6 +180,7 @@ impl Pipeline {
             )),
             commits: GroupCommit::default(),
             changes: Changes::new(crate::descriptors::connection_slots(limits)),
+            overwritten: Overwritten::new(overwritten::SETS),
             read_aheads: ReadAheads::default(),
             reading: Gate::new(READING_BYTES_MAX, limits.reader_threads),
             turn: RwLock::default(),
@@ -465,6 +469,14 @@ impl Pipeline {
 
     pub(crate) fn replica(&self) -> &Replica {
         &self.shared.parts.replica
+    }
+
+    /// See [`Overwritten::was_stored`].
+    pub(crate) fn was_stored(&self, version: &Version) -> Option<bool> {
+        let at = self.shared.snapshot();
+        self.shared
+            .overwritten
+            .was_stored(self.shared.context(&at), version)
     }
 
     /// Stops answering requests, for a reason other than a store failure.

@@ -22,6 +22,8 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 const EXTRA_REQUESTS: usize = 4;
 /// Above this many queued bytes, operations that have their result give the node up.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// What a queued write counts as at least. Small ones are thus given up before the queue is full.
+const BACKLOG_BYTES_EACH: usize = 4 << 10;
 
 /// The messages that wait in one channel.
 #[derive(Default)]
@@ -101,6 +103,11 @@ fn weight(operation: &Operation) -> usize {
         Operation::WriteMany(many) => many.records.count(),
         _ => 1,
     }
+}
+
+/// A message's share of the backlog.
+fn backlog_bytes(operation: &Operation) -> usize {
+    size(operation).max(weight(operation) * BACKLOG_BYTES_EACH)
 }
 
 /// The metadata that a node's responses show it to have.
@@ -184,7 +191,9 @@ impl Queue {
         let ready = self.ready.iter_mut().map(|one| &mut one.line);
         let lines: Vec<_> = ready.chain([&mut self.ahead]).collect();
         let messages = lines.iter().flat_map(|line| &line.messages);
-        let bytes: usize = messages.map(|(_, next)| size(&next.send.operation)).sum();
+        let bytes: usize = messages
+            .map(|(_, next)| backlog_bytes(&next.send.operation))
+            .sum();
         let mut shed = Vec::new();
         for line in lines.into_iter().filter(|_| bytes > BACKLOG_BYTES_MAX) {
             for waiting in std::mem::take(line).messages {
@@ -200,7 +209,7 @@ impl Queue {
 
     pub(super) fn push(&mut self, now_ms: u64, pending: Pending) {
         let bytes = size(&pending.send.operation);
-        self.unchecked_bytes += bytes;
+        self.unchecked_bytes += backlog_bytes(&pending.send.operation);
         self.message_bytes = bytes.max((self.message_bytes * 7 + bytes) / 8);
         if self.known.is_behind(&pending.send) {
             return self.ahead.push((now_ms, pending));

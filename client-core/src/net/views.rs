@@ -14,12 +14,15 @@ use annulet_ring::metadata;
 use annulet_ring::peers::overlay::SMALL_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The delay before the next node is asked in parallel.
 pub(crate) const NEXT_AFTER: Duration = Duration::from_millis(300);
+/// The delay before a second connection is opened, in case the first node is frozen.
+const SECOND_AFTER: Duration = Duration::from_millis(50);
 /// The longer delay once a view has started to arrive. A large cluster's view has megabytes, and
 /// parallel downloads would only slow it down.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -81,12 +84,19 @@ pub(crate) async fn fetch(
     let mut left = servers.into_iter().take(ASKED_MAX);
     let (mut dialed, mut alternatives) = (Vec::new(), Vec::new());
     let mut asked = JoinSet::new();
-    let arrives = watch::Sender::new(());
-    let lookups = watch::Sender::new(0);
-    let silence = silence(&arrives, lookups.subscribe(), limit);
+    let asker = Asker {
+        dialer: Arc::clone(dialer),
+        limit,
+        arrives: watch::Sender::new(()),
+        lookups: watch::Sender::new(0),
+        has_connected: Arc::default(),
+    };
+    let silence = silence(&asker.arrives, asker.lookups.subscribe(), limit);
     let over = tokio::time::timeout(limit * LIMITS_MAX, silence);
     tokio::pin!(over);
+    let mut is_first_dial = false;
     loop {
+        let is_first = asked.is_empty() && dialed.is_empty();
         let more = match left.next() {
             Some(server) => {
                 dialed.extend(server.1.is_none().then(|| server.0.clone()));
@@ -95,19 +105,23 @@ pub(crate) async fn fetch(
             None => (dialer.next_alternative(&dialed, &mut alternatives))
                 .map(|(name, at)| ((name, None), Some(at))),
         };
+        let is_early = std::mem::replace(&mut is_first_dial, is_first && !dialed.is_empty());
+        let patience = next_after.min(if is_first_dial {
+            SECOND_AFTER
+        } else {
+            next_after
+        });
         if let Some((server, at)) = more {
-            let dialer = Arc::clone(dialer);
-            let known = known.clone();
-            let arrives = arrives.clone();
-            let lookups = lookups.clone();
+            let races = is_first_dial || is_early && !asked.is_empty();
+            let (asker, known) = (asker.clone(), known.clone());
             let ask = async move {
-                if server.1.is_none() && !dialer.is_resolved(&server.0) {
-                    lookups.send_modify(|running| *running += 1);
-                    let resolved = dialer.resolve(&server.0).await;
-                    lookups.send_modify(|running| *running -= 1);
-                    resolved.map_err(|failure| failed(&server.0, failure))?;
+                let address = server.0.clone();
+                let connection = asker.connect(server, at).await?;
+                // Of the first two, only one downloads the view, unless that one stalls.
+                if races && asker.has_connected.swap(true, Ordering::Relaxed) {
+                    quiet(asker.arrives.subscribe(), next_after, STALLED_AFTER).await;
                 }
-                ask(server, at, dialer, limit, known, arrives).await
+                ask(address, connection, known, asker.arrives).await
             };
             // The failure at a name's first address says more than that at one where no node is.
             asked.spawn(async move { ask.await.map_err(|error| at.is_none().then_some(error)) });
@@ -128,20 +142,21 @@ pub(crate) async fn fetch(
                 None => {}
             },
             // Even with no node left to ask, because a lookup may yet bring addresses.
-            () = quiet(arrives.subscribe(), next_after, STALLED_AFTER) => {}
-            ended = &mut over => {
-                if last.kind() == ErrorKind::Unauthorized {
-                    return Err(last);
-                }
-                let limit_ms = limit.as_millis();
-                let why = match ended {
-                    Ok(()) => format!("no view received within {limit_ms} ms: {}", last.message()),
-                    Err(_) => format!("view incomplete after {LIMITS_MAX} times {limit_ms} ms"),
-                };
-                return Err(Error::new(ErrorKind::Unavailable, why));
-            }
+            () = quiet(asker.arrives.subscribe(), patience, STALLED_AFTER) => {}
+            ended = &mut over => return Err(timed_out(last, limit, ended.is_err())),
         }
     }
+}
+
+/// The error of a fetch whose time is up. `last` is the latest failure of a node.
+fn timed_out(last: Error, limit: Duration, was_arriving: bool) -> Error {
+    let limit_ms = limit.as_millis();
+    let why = match last.kind() {
+        ErrorKind::Unauthorized => return last,
+        _ if was_arriving => format!("view incomplete after {LIMITS_MAX} times {limit_ms} ms"),
+        _ => format!("no view received within {limit_ms} ms: {}", last.message()),
+    };
+    Error::new(ErrorKind::Unavailable, why)
 }
 
 /// Completes once no data has arrived for `limit`, and no lookup has been running meanwhile.
@@ -167,24 +182,43 @@ async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duratio
     }
 }
 
-async fn ask(
-    source: Source,
-    at: Option<SocketAddr>,
+/// What the requests for one view share.
+#[derive(Clone)]
+struct Asker {
     dialer: Arc<Dialer>,
     limit: Duration,
+    /// Signals each part of a view.
+    arrives: watch::Sender<()>,
+    /// The number of running DNS lookups.
+    lookups: watch::Sender<usize>,
+    has_connected: Arc<AtomicBool>,
+}
+
+impl Asker {
+    async fn connect(&self, source: Source, at: Option<SocketAddr>) -> Result<Transport> {
+        let (address, open) = source;
+        if let Some(connection) = open {
+            return Ok(connection);
+        }
+        let fail = |failure| failed(&address, failure);
+        if !self.dialer.is_resolved(&address) {
+            self.lookups.send_modify(|running| *running += 1);
+            let resolved = self.dialer.resolve(&address).await;
+            self.lookups.send_modify(|running| *running -= 1);
+            resolved.map_err(fail)?;
+        }
+        let opened = self.dialer.open_at(&address, at, Frames::Short, self.limit);
+        opened.await.map(Transport::Http).map_err(fail)
+    }
+}
+
+async fn ask(
+    address: String,
+    mut connection: Transport,
     known: Known,
     arrives: watch::Sender<()>,
 ) -> Result<FetchedView> {
-    let (address, open) = source;
     let fail = |failure| failed(&address, failure);
-    let mut connection = match open {
-        Some(connection) => connection,
-        None => dialer
-            .open_at(&address, at, Frames::Short, limit)
-            .await
-            .map(Transport::Http)
-            .map_err(fail)?,
-    };
     let followed = match &known {
         Known::Cached(view) | Known::Current(view) if !view.tip.keepers.is_empty() => {
             follow(&mut connection, view, &arrives).await

@@ -79,7 +79,7 @@ pub struct Replica {
     /// Set if its last attempt got a definite refusal.
     refused: Option<Scope>,
     /// The node was down when the phase began.
-    was_down: bool,
+    pub(crate) was_down: bool,
     pub(crate) waits: Waits,
 }
 

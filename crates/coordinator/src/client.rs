@@ -193,7 +193,7 @@ impl Core {
             clock: ClientClock::default(),
             peers: Peers::default(),
             retries: RetryBudget::default(),
-            hedging: Hedging::default(),
+            hedging: Hedging::initial(),
             batch_backoff: BatchBackoff::default(),
             proposer: Proposer::new(incarnation),
             hot_keys: HotKeys::default(),

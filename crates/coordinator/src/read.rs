@@ -6,6 +6,9 @@
 //! for every later read at the same level to see it. This makes quorum reads monotonic, so read
 //! repair is required for correctness and is not just an optimisation.
 //!
+//! A replica that has a higher version by then, and has never stored the record, does not count.
+//! The read starts again, because a write that no majority has stored may get a new timestamp.
+//!
 //! A read at level `one` returns at once, and a sample of such reads checks the other replicas in
 //! the background. The same applies at level `available`, where the read may also have asked
 //! fallback nodes.
@@ -113,6 +116,8 @@ struct Repair {
     hold: Quorum,
     /// Whether the replicas pull it, because the client may not write.
     pulls: bool,
+    /// A replica has a higher version, and has never stored the record.
+    is_overtaken: bool,
 }
 
 impl<S: Replies> Reading<S> {
@@ -174,9 +179,11 @@ impl<S: Replies> Reading<S> {
     /// Handles a reply that is not a refusal.
     fn take(&mut self, core: &Core, now: Now, node: NodeId, answer: Answer) {
         match (self.phase, answer) {
-            (Phase::Repair, Answer::Written(_)) => {
-                if let Some(repair) = &mut self.repair {
-                    repair.holders.push(node);
+            (Phase::Repair, Answer::Written(written)) => {
+                match (&mut self.repair, written.was_stored) {
+                    (Some(repair), Some(false)) => repair.is_overtaken = true,
+                    (Some(repair), _) => repair.holders.push(node),
+                    (None, _) => {}
                 }
                 self.replicas.set(node, ReplicaState::Done);
             }
@@ -265,6 +272,9 @@ impl<S: Replies> Reading<S> {
                     if !self.completed && (self.is_held() || fault!(core, RepairNotAwaited)) =>
                 {
                     self.complete(core, now, effects);
+                }
+                Phase::Repair if !self.completed && self.is_overtaken() => {
+                    self.start_over(core, now, effects);
                 }
                 Phase::Repair if self.completed && !self.is_repairing() => self.phase = Phase::Over,
                 Phase::Ask | Phase::Fetch | Phase::Repair => {
@@ -378,6 +388,7 @@ impl<S: Replies> Reading<S> {
             stale,
             hold,
             pulls: core.is_read_only(self.ctx.bucket().number),
+            is_overtaken: false,
         }));
     }
 
@@ -385,6 +396,14 @@ impl<S: Replies> Reading<S> {
     fn is_held(&self) -> bool {
         let holds = |repair: &Repair| repair.hold.is_met(|node| repair.holders.contains(&node));
         self.repair.as_deref().is_some_and(holds)
+    }
+
+    /// Whether a higher version keeps the repairs that were sent from succeeding.
+    fn is_overtaken(&self) -> bool {
+        self.repair.as_deref().is_some_and(|repair| {
+            let may_hold = |node| repair.holders.contains(&node) || self.replicas.is_prompt(node);
+            repair.is_overtaken && !repair.hold.is_met(may_hold)
+        })
     }
 
     /// Whether the repair of a stale replica is still pending.

@@ -27,6 +27,7 @@
 
 mod accept;
 mod backoff;
+mod deciding;
 mod delegate;
 mod events;
 mod fetch;
@@ -69,8 +70,8 @@ use votes::Votes;
 
 /// How long to wait for a replica once the round has been preempted.
 const PREEMPTED_MS: u64 = 20;
-/// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's
-/// log so fast that a later read might be too late.
+/// As `PREEMPTED_MS`, for a reply that may decide a write's outcome. The write
+/// [reads the log](deciding) meanwhile.
 const DECIDING_MS: u64 = 200;
 /// After this long without progress in a round, a competing client may be down.
 const STOPPED_MS: u64 = 500;
@@ -159,6 +160,7 @@ pub struct StrongOperation {
     tried: Option<Tried>,
     /// Whether a replica may have accepted the change, in this round or an earlier one.
     exposed: bool,
+    deciding: deciding::Deciding,
     /// Whether the current round was preempted.
     preempted: bool,
     /// The number of preempted rounds.
@@ -240,6 +242,7 @@ impl StrongOperation {
             accepted: Nodes::new(),
             highest: Ballot::default(),
             exposed: false,
+            deciding: deciding::Deciding::default(),
             preempted: false,
             lost_rounds: 0,
             began_ms: 0,
@@ -356,6 +359,7 @@ impl StrongOperation {
         self.cancel_reads(effects);
         self.proposal = None;
         self.accepted.clear();
+        self.deciding = deciding::Deciding::default();
         self.preempted = false;
         self.began_ms = now.mono_ms;
         if self.is_read() && core.is_read_only(self.ctx.bucket().number) {
@@ -521,6 +525,7 @@ impl StrongOperation {
         }
         // The next round may not need the replica that failed to send the value.
         if hurries || self.phase == Phase::Fetch {
+            self.keep_deciding();
             return self.back_off(core, now, effects);
         }
         // An outstanding reply may still turn `unknown` into `not_applied`.
@@ -581,7 +586,8 @@ impl StrongOperation {
             Phase::Delegate => self.delegate_further(now, effects),
             Phase::Queue | Phase::Pause { .. } | Phase::Over => {}
         }
-        self.replicas.hurry(self.patience_ms());
+        let patience_ms = self.accept_patience_ms(now).or(self.patience_ms());
+        self.replicas.hurry(patience_ms);
     }
 
     /// A replica that got the prepare twice reports this round's ballot, and no rival's.

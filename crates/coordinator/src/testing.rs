@@ -157,6 +157,7 @@ pub fn core_of(view: Arc<View>) -> Core {
     let mut core = Core::new(Incarnation([7; 16]), view, Home::default());
     core.check_one_in = 0;
     core.sends_probes = false;
+    core.hedging = Default::default();
     core
 }
 
@@ -213,7 +214,7 @@ pub fn refusal(kind: RefusalKind) -> Answer {
     Answer::Refused(Refusal::new(kind, kind.as_str()))
 }
 
-pub const WRITTEN: Answer = Answer::Written(Written { superseded: None });
+pub const WRITTEN: Answer = Answer::Written(Written::new(None));
 
 pub fn unanswered() -> SendFailure {
     SendFailure::Unanswered("no answer".into())

@@ -3,18 +3,18 @@
 //! [`check`] confirms that estimate before an operation uses it.
 
 pub mod check;
+pub(crate) mod own_writes;
 
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::time::Now;
 use annulet_protocol::time::client::ClientTime;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
-use std::collections::{BTreeMap, VecDeque};
+use own_writes::OwnWrites;
+use std::collections::BTreeMap;
 
 /// The most keys whose future timestamps are remembered.
 const AHEAD_KEYS_MAX: usize = 1_024;
-/// The most writes whose order is remembered.
-const RECENT_MAX: usize = 4_096;
 /// How far ahead a timestamp may be and still move the clock: half of what nodes accept, so that a
 /// node that is behind by the other half accepts the next one.
 const AHEAD_MS_MAX: u64 = SKEW_MS_MAX / 2;
@@ -28,8 +28,7 @@ pub struct ClientClock {
     /// Keys with a timestamp in the future. Their writes must be stamped above it, and writes of
     /// other keys must not.
     ahead: BTreeMap<KeyHash, Ahead>,
-    /// The keys and sequence numbers of the latest writes, oldest first.
-    recent: VecDeque<(KeyHash, u64)>,
+    pub(crate) own_writes: OwnWrites,
     /// Writes lose to versions within the allowed skew, as those of released clients do. Only
     /// simulations set it.
     pub yields_within_skew: bool,
@@ -58,20 +57,17 @@ impl ClientClock {
 
     /// A timestamp for a write of this key, by the operation with this sequence number.
     pub fn next_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
-        if self.recent.len() == RECENT_MAX {
-            self.recent.pop_front();
-        }
-        self.recent.push_back((key, sequence));
+        self.own_writes.add(key, sequence, now.mono_ms);
         self.next_renewal_stamp(key, sequence, now)
     }
 
     /// Forgets a stamped write that will never be sent. An earlier write of its key is the latest
     /// again, and must not yield to it.
     pub fn withdraw(&mut self, key: KeyHash, sequence: u64) {
-        self.recent.retain(|write| *write != (key, sequence));
+        self.own_writes.end(key, sequence, false);
     }
 
-    /// A timestamp for a touch. It replaces no value, so an earlier put or delete stays the latest.
+    /// A timestamp for a touch, or a new one for a write. The latest put or delete stays the latest.
     pub fn next_renewal_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
         let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));
@@ -93,12 +89,6 @@ impl ClientClock {
     pub(crate) fn is_overtaken(&self, key: KeyHash, sequence: u64) -> bool {
         let ahead = self.ahead.get(&key);
         ahead.is_some_and(|ahead| ahead.sequence > sequence)
-    }
-
-    /// Whether this operation is known to be the client's latest put or delete of the key.
-    pub(crate) fn is_latest(&self, key: KeyHash, sequence: u64) -> bool {
-        let of_key = self.recent.iter().filter(|(other, _)| *other == key);
-        of_key.map(|(_, sequence)| *sequence).max() == Some(sequence)
     }
 
     /// Moves past a timestamp that another process has seen, unless it is far ahead.

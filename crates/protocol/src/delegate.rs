@@ -8,6 +8,7 @@ use crate::bounded;
 use crate::ids::NodeId;
 use crate::limits::KEY_REPLICAS_MAX;
 use crate::message::is_false;
+use crate::record::Version;
 use crate::register::Head;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,10 @@ pub struct Pull {
     /// The nodes to read from. The replica refuses unless each of them returns a record.
     #[serde(deserialize_with = "bounded::list::<KEY_REPLICAS_MAX, _, _>")]
     pub from: Vec<NodeId>,
+    /// The `lww` version that the client has read. The sources may have replaced it since, so the
+    /// answer says whether the replica has ever stored this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<Version>,
 }
 
 /// Asks a replica to read a strong key linearizably, with a Paxos round if that is needed.

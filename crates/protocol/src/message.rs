@@ -390,6 +390,20 @@ pub struct Written {
     /// The newer version that was already stored, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<Version>,
+    /// With `superseded`: whether the replica had stored the write's version before the newer one.
+    /// `None`: it does not know, as nodes before 0.8.0 never do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub was_stored: Option<bool>,
+}
+
+impl Written {
+    /// The answer of a replica that does not know whether it has ever stored the write.
+    pub const fn new(superseded: Option<Version>) -> Self {
+        Self {
+            superseded,
+            was_stored: None,
+        }
+    }
 }
 
 /// The reason why an operation was not performed.

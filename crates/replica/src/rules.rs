@@ -5,6 +5,7 @@
 //! | only a key's replicas answer, and only under the current preference lists | `place` |
 //! | a record is verified before it is merged or stored as a hint | `Replica::admit` |
 //! | the newer record wins, whatever the order of arrival | `merge` |
+//! | a superseded write learns whether it was ever stored | `overwritten` |
 //! | corrupt data is refused, never treated as absent | `decode_stored` |
 //! | hints for unreachable replicas are stored, up to a limit | `hints` |
 //! | a write is stored together with its forwarding hints | `forward` |
@@ -28,6 +29,7 @@ mod hints;
 mod late;
 mod merge;
 mod mutation;
+pub mod overwritten;
 mod page;
 mod pending;
 mod place;
@@ -166,6 +168,8 @@ pub struct Decided {
     pub replaced: Vec<Replaced>,
     /// The forwarding hints that it stores.
     pub forwarded: Vec<Queued>,
+    /// See [`Self::recall`].
+    pub overwrites: overwritten::Overwrites,
 }
 
 impl Decided {

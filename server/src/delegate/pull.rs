@@ -22,16 +22,23 @@ pub(super) async fn run(
     let view = state.view();
     let bytes_max = codec::request_bytes_max(view.value_bytes_max as usize);
     let limits = || (deadline.saturating_duration_since(clock::now()), bytes_max);
+    let mut newest = None;
     for &source in &pull.from {
         let failed = |why| unreachable(format!("cannot read the key from node {source}: {why}"));
         let read = question(&view, &pull, source);
         let answer = ask_one(state, source, epoch, read, limits()).await;
+        let head = answer.as_ref().ok().and_then(Answer::head);
+        newest = newest.max(head.map(|head| head.version));
         let write = answer.and_then(|answer| repair(&pull, answer));
         match ask_one(state, state.node, epoch, write.map_err(failed)?, limits()).await {
-            Ok(Answer::Written(_)) => {}
+            Ok(Answer::Written(written)) => newest = newest.max(written.superseded),
             Ok(refused) => return Ok(refused),
             Err(why) => return Err(unreachable(why)),
         }
     }
-    Ok(Answer::Written(Written::default()))
+    let replaced = pull.version.filter(|read| newest > Some(*read));
+    Ok(Answer::Written(Written {
+        superseded: replaced.and(newest),
+        was_stored: replaced.and_then(|read| state.pipeline.was_stored(&read)),
+    }))
 }

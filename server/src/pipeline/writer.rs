@@ -258,6 +258,7 @@ impl Writer {
         let mut store = Prefetched::new(&*parts.engine, aheads);
         store.uses_cached_values = !writes().any(|writes| writes.is_exclusive);
         let mut decided = parts.replica.decide(&store, context, mutations)?;
+        decided.recall(&shared.overwritten, context);
         decided.index(&parts.ranges.fingerprints, &served.view);
         shared.workers.record_corrupt(&decided.corrupt);
         self.record_sibling_explosions(&decided.sibling_explosions, &served.view);

@@ -8,6 +8,7 @@
 //! - [`control`]: simulates heartbeats, gossip, surveys and automatic removal, at any size
 //! - [`wan`]: simulates forwarding over a thin or lossy link, and checks its progress
 //! - [`rounds`]: simulates clients that contend for one key of a strong bucket
+//! - [`order`]: simulates clients that contend for one key of an `lww` bucket
 //! - [`recoveries`]: simulates forced reconfigurations of the metadata log
 //! - [`ring_model`]: model of one key during a rebalance
 //! - [`siblings_model`]: model of the concurrent values of one key
@@ -25,6 +26,7 @@ pub mod control;
 pub mod floor_model;
 pub mod metadata_model;
 mod mixed;
+pub mod order;
 pub mod pins;
 pub mod recoveries;
 pub mod ring_model;

@@ -375,3 +375,17 @@ fn large_backlog_sheds_only_the_messages_without_a_caller() {
     }
     assert_eq!(shed + queue.count(), 200);
 }
+
+#[test]
+fn small_messages_without_a_caller_are_shed_before_the_queue_is_full() {
+    let mut queue = Queue::default();
+    for number in 0..40_000 {
+        let mut pending = message(number, 1, 1);
+        pending.target = Arc::new(Caller(false));
+        assert!(!queue.is_full_for(&pending.send, 16_384));
+        queue.push(0, pending);
+        if queue.takes_check() {
+            queue.shed();
+        }
+    }
+}

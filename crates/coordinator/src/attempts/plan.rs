@@ -12,6 +12,8 @@ pub const WRITE_OVERDUE_MS: u64 = 500;
 const CONNECT_MS: u64 = 500;
 /// The shortest hedging delay. Less is not worth a second message.
 const HEDGE_MS_MIN: u64 = 2;
+/// The hedging delay of a node in this region that has no average yet, and may have to connect.
+const FIRST_HEDGE_MS: u64 = 25;
 /// The assumed minimum throughput to one replica. Sending to three at this rate takes half of a 100
 /// Mbit/s link.
 const BYTES_PER_MS: usize = 2_000;
@@ -86,6 +88,7 @@ impl Plan {
         let half_ms = (ctx.timeout_ms / 2).max(1);
         let slow_ms = (self.patience_ms.unwrap_or(base_ms) + extra_ms).min(half_ms);
         let hedge_ms = average_us.map(|us| late_us(us).div_ceil(1_000).max(HEDGE_MS_MIN));
+        let hedge_ms = hedge_ms.or((latency_ms == 0).then_some(FIRST_HEDGE_MS));
         Waits {
             hedge_ms: hedge_ms.filter(|ms| self.hedges && *ms < slow_ms),
             slow_ms,

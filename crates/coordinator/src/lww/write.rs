@@ -4,7 +4,7 @@
 //! Every attempt sends the very same record, and merging is idempotent, so any attempt can be
 //! retried at any replica. After reporting its result, the coordinator continues until every
 //! reachable replica has responded or the time is up. This keeps a single refusal from leaving a
-//! stale replica behind. Only `restamp` gives a write a new timestamp.
+//! stale replica behind. Only `order` and `restamp` give a write a new timestamp.
 //!
 //! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
 //! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
@@ -19,6 +19,7 @@
 mod change;
 mod forward;
 mod hints;
+mod order;
 mod restamp;
 
 use crate::attempts::{Plan, Replica, ReplicaState, Replicas, failure_error};
@@ -38,12 +39,15 @@ use bytes::Bytes;
 use change::Change;
 use forward::Forwarding;
 use hints::{Fallbacks, Missing, Offered};
+use order::Order;
 use restamp::Restamps;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// How long a closing client waits for a replica before it stores a hint.
 const CLOSING_HINT_AFTER_MS: u64 = 100;
+/// The same if no awaited replica has ever answered this client, as a frozen one has not.
+pub const CLOSING_UNHEARD_HINT_AFTER_MS: u64 = 25;
 /// The same with replicas in other regions.
 const CLOSING_FAR_HINT_AFTER_MS: u64 = 500;
 
@@ -82,6 +86,7 @@ pub struct WriteOperation {
     /// The client is closing, so there will be no later retry.
     hurried: bool,
     restamps: Restamps,
+    order: Order,
     /// `None` if the write is sent to every region.
     forwarding: Option<Forwarding>,
     /// Some replicas that it is sent to are in other regions.
@@ -196,6 +201,7 @@ impl WriteOperation {
             confirmation: None,
             hurried: false,
             restamps: Restamps::default(),
+            order: Order::default(),
             forwarding: None,
             has_far_replicas: false,
         })
@@ -352,6 +358,7 @@ impl WriteOperation {
         if let Some(version) = written.superseded {
             core.clock.observe(self.ctx.hash, version.stamp, now);
             self.superseded = self.superseded.max(Some(version));
+            self.order.superseded.push((node, written));
         }
     }
 
@@ -384,6 +391,7 @@ impl WriteOperation {
         if self.completed {
             return;
         }
+        self.order.wake_ms = None;
         self.ensure_forwarder(core, now, effects);
         let taken = &self.taken;
         let met = if fault!(core, DuplicateCounted) {
@@ -395,10 +403,10 @@ impl WriteOperation {
             })
         };
         if met || self.is_available() && self.fallbacks.any_holds() {
-            if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {
+            if !self.is_forwarded() || self.ensure_order(core, now, effects) {
                 return;
             }
-            self.completed = true;
+            self.end(core, true);
             self.replicas.complete();
             self.restamps.lookup = None;
             let version = self
@@ -423,19 +431,29 @@ impl WriteOperation {
         if (is_over || self.replicas.is_refused()) && !self.fallbacks.any_asked() {
             self.uncertain |= self.replicas.any_in_flight();
             let error = self.replicas.failure(TOO_FEW);
-            self.fail(self.ctx.advise(error), effects);
+            self.fail(core, self.ctx.advise(error), effects);
         }
     }
 
-    fn expire(&mut self, effects: &mut Effects<WriteDone>) {
+    /// Notes that the write has its result.
+    fn end(&mut self, core: &mut Core, has_succeeded: bool) {
+        self.completed = true;
+        self.order.wake_ms = None;
+        if self.is_own_write() {
+            let own_writes = &mut core.clock.own_writes;
+            own_writes.end(self.ctx.hash, self.ctx.op.sequence, has_succeeded);
+        }
+    }
+
+    fn expire(&mut self, core: &mut Core, effects: &mut Effects<WriteDone>) {
         self.uncertain |= self.replicas.any_in_flight() || self.fallbacks.any_asked();
         let error = self.replicas.timeout(TOO_FEW);
-        self.fail(self.ctx.advise(error), effects);
+        self.fail(core, self.ctx.advise(error), effects);
     }
 
     /// Stops the operation and its background work. Sending more could falsify the reported
     /// outcome.
-    fn fail(&mut self, error: Error, effects: &mut Effects<WriteDone>) {
+    fn fail(&mut self, core: &mut Core, error: Error, effects: &mut Effects<WriteDone>) {
         let applied = self.uncertain || self.is_stored();
         self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
@@ -443,7 +461,7 @@ impl WriteOperation {
         if self.completed {
             return;
         }
-        self.completed = true;
+        self.end(core, false);
         let outcome = if applied {
             Outcome::Unknown
         } else {
@@ -475,6 +493,7 @@ impl Coordinator for WriteOperation {
         let soonest = [
             self.replicas.next_wake_ms(),
             self.restamps.next_wake_ms(),
+            self.order.wake_ms,
             self.forwarder_wake_ms(),
         ]
         .into_iter()
@@ -494,10 +513,17 @@ impl Coordinator for WriteOperation {
         let mut effects = Effects::new();
         let class = self.change.class();
         if let Err(error) = core.admit(now, &self.ctx, class, &self.quorum, self.replicas.nodes()) {
-            self.cancel();
-            let error = error.with_outcome(Outcome::NotApplied);
-            effects.push(Effect::Complete(Err(error)));
+            self.fail(core, error, &mut effects);
             return effects;
+        }
+        let (hash, sequence) = (self.ctx.hash, self.ctx.op.sequence);
+        if self.is_own_write()
+            && core
+                .clock
+                .own_writes
+                .send(hash, sequence, self.ctx.deadline_ms)
+        {
+            self.take_new_stamp(core, now);
         }
         self.send_all(core, now, &mut effects);
         effects
@@ -586,12 +612,13 @@ impl Coordinator for WriteOperation {
         // The replica that assigned the dot checks the new replica set itself.
         (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
         self.change.restart();
+        self.order = Order::default();
         // All acknowledgements of a quorum must come from one epoch.
         if !fault!(core, EpochsMixed) {
             self.taken.clear();
         }
         if !self.ctx.move_to(view, core.home()) {
-            self.fail(self.ctx.bucket_deleted(), &mut effects);
+            self.fail(core, self.ctx.bucket_deleted(), &mut effects);
             return effects;
         }
         let replicas = self.ctx.replicas();
@@ -599,7 +626,7 @@ impl Coordinator for WriteOperation {
         match self.ctx.quorum(Side::Write, &replicas) {
             Ok(quorum) => self.quorum = quorum,
             Err(error) => {
-                self.fail(error, &mut effects);
+                self.fail(core, error, &mut effects);
                 return effects;
             }
         }
@@ -610,15 +637,15 @@ impl Coordinator for WriteOperation {
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         if now.mono_ms >= self.ctx.deadline_ms {
-            self.expire(&mut effects);
+            self.expire(core, &mut effects);
             return effects;
         }
         self.replicas.handle_timer(core, now, &self.quorum);
         self.send_to_idle(now, &mut effects);
         self.leave_hints(core, now, &mut effects);
-        let was_looking = self.restamps.lookup.is_some();
+        let was_waiting = self.restamps.lookup.is_some() || self.order.wake_ms.is_some();
         self.conclude(core, now, &mut effects);
-        if was_looking {
+        if was_waiting {
             self.leave_hints(core, now, &mut effects);
         }
         effects
@@ -642,8 +669,11 @@ impl Coordinator for WriteOperation {
         let mut effects = Effects::new();
         self.hurried = true;
         if self.completed && now.mono_ms < self.ctx.deadline_ms {
+            let is_unheard = |(node, _)| !core.peers.has_answered(node);
             let patience_ms = if self.has_far_replicas {
                 CLOSING_FAR_HINT_AFTER_MS
+            } else if self.replicas.outstanding().all(is_unheard) {
+                CLOSING_UNHEARD_HINT_AFTER_MS
             } else {
                 CLOSING_HINT_AFTER_MS
             };

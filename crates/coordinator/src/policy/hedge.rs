@@ -21,6 +21,14 @@ pub struct Hedging {
 }
 
 impl Hedging {
+    /// The budget of a new client. It must find the frozen nodes that others already avoid.
+    pub fn initial() -> Self {
+        Self {
+            saved: 2 * COST,
+            quiet_until_ms: 0,
+        }
+    }
+
     /// Suspends hedging, because a node reported overload.
     pub fn record_overload(&mut self, now_ms: u64) {
         self.quiet_until_ms = now_ms + QUIET_MS;

@@ -212,6 +212,10 @@ impl Replies for LwwReplies {
         self.newest().is_some_and(|head| lives(core, now, &head))
     }
 
+    fn version(&self) -> Option<Version> {
+        self.newest().map(|head| head.version)
+    }
+
     /// Writes the newest record, or only its header if the expired value was dropped.
     fn repair(&self, ctx: &OpContext) -> Operation {
         let record = self.record().cloned();

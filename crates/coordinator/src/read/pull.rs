@@ -2,7 +2,7 @@
 //! the nodes that have that record, and the replica pulls it from them.
 //!
 //! A node's record only moves forward. A replica that has pulled therefore holds what the client
-//! saw or something newer, which is all that the acknowledgement of a repair write promises.
+//! saw or something newer, and says whether it has ever stored the former, as after a repair write.
 
 use super::replies::Replies;
 use super::{Phase, Reading};
@@ -76,6 +76,7 @@ impl<S: Replies> Reading<S> {
             bucket: self.ctx.bucket().number,
             key: self.ctx.key.clone(),
             from: origins.filter(|origin| *origin != node).collect(),
+            version: self.seen.version(),
         })
     }
 

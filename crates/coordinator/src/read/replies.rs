@@ -4,6 +4,7 @@ use crate::client::{Core, Now, OpContext};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::record::Version;
 use annulet_protocol::session::Known;
 use annulet_ring::placement::replicas::Nodes;
 use std::fmt::Debug;
@@ -77,6 +78,11 @@ pub trait Replies: Debug + Default {
 
     /// Whether there is a value that has not expired.
     fn is_live(&self, core: &Core, now: Now) -> bool;
+
+    /// The newest version, in a mode that has versions.
+    fn version(&self) -> Option<Version> {
+        None
+    }
 
     /// The read repair message.
     fn repair(&self, ctx: &OpContext) -> Operation;

@@ -501,3 +501,23 @@ fn new_view_with_the_same_replicas_does_not_restart_a_read() {
     rig.answer(nodes[1].0, found(5));
     assert_eq!(value(&rig), Some(text(5)));
 }
+
+#[test]
+fn a_read_starts_again_if_a_replica_has_passed_its_record_without_storing_it() {
+    for (was_stored, returned) in [(Some(true), 9), (None, 9), (Some(false), 12)] {
+        let mut rig = get(Level::Quorum);
+        let nodes = asked(&rig);
+        rig.answer(nodes[0].0, found(9));
+        rig.answer(nodes[1].0, found(3));
+        let superseded = Some(record(12, None).head.version);
+        let written = annulet_protocol::message::Written {
+            superseded,
+            was_stored,
+        };
+        rig.answer(nodes[1].0, Answer::Written(written));
+        for node in asked(&rig).into_iter().skip(3) {
+            rig.answer(node.0, found(12));
+        }
+        assert_eq!(value(&rig), Some(text(returned)));
+    }
+}

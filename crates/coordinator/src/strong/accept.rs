@@ -1,5 +1,6 @@
 //! The accept phase: builds a round's proposal, and counts the replicas that accept it.
 
+use super::deciding::Deciding;
 use super::round::{Basis, Proposal, Tried};
 use super::{Phase, StrongDone, StrongOperation, Task};
 use crate::Effects;
@@ -43,6 +44,7 @@ impl StrongOperation {
         effects: &mut Effects<StrongDone>,
     ) {
         self.preempted = false;
+        self.deciding = Deciding::since(now);
         let value = self.proposal.as_ref().and_then(|one| one.value.as_ref());
         let plan = Plan::WRITE.sending(value.map_or(0, |value| value.len()));
         self.begin_phase(core, now, Phase::Accept, plan);

@@ -55,6 +55,7 @@ impl Coordinator for StrongOperation {
             self.handle_queue_response(core, now, &response, &mut effects);
             return effects;
         }
+        self.take_late_reply(from, &response);
         if self.phase == Phase::Over || !self.replicas.expects(node, attempt) {
             return effects;
         }
@@ -178,7 +179,9 @@ impl Coordinator for StrongOperation {
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        self.phase != Phase::Over && self.replicas.expects(node, attempt)
+        let is_expected =
+            self.replicas.expects(node, attempt) || self.deciding.awaits(node, attempt);
+        self.phase != Phase::Over && is_expected
             || self.replicas.is_probe(node, attempt)
             || self.queue_state.outstanding() == Some((node, attempt))
     }

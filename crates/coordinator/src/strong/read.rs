@@ -174,6 +174,9 @@ impl StrongOperation {
                 self.exposed = false;
             }
         }
+        if self.reads_again(now, effects) {
+            return;
+        }
         if !self.exposed && self.queue_node(core, now).is_some() {
             self.begin_round(core, now, effects)
         } else if self.combined.is_some() {

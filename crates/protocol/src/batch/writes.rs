@@ -129,6 +129,11 @@ pub struct WrittenMany {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub refusals: Vec<Refusal>,
+    /// [`Written::was_stored`] of each superseded write, unless none is known. Clients before 0.8.0
+    /// ignore this field, but could not decode another tag.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
+    pub were_stored: Vec<Option<bool>>,
 }
 
 impl WrittenMany {
@@ -136,14 +141,19 @@ impl WrittenMany {
     pub fn new(answers: &[Answer]) -> Self {
         let mut bytes = Vec::with_capacity(answers.len());
         let mut refusals = Vec::new();
+        let mut were_stored = Vec::new();
         for answer in answers {
             match answer {
-                Answer::Written(Written { superseded: None }) => bytes.put_u8(WRITTEN),
+                Answer::Written(Written {
+                    superseded: None, ..
+                }) => bytes.put_u8(WRITTEN),
                 Answer::Written(Written {
                     superseded: Some(version),
+                    was_stored,
                 }) => {
                     bytes.put_u8(SUPERSEDED);
                     put_version(&mut bytes, version);
+                    were_stored.push(*was_stored);
                 }
                 other => {
                     bytes.put_u8(REFUSED);
@@ -151,20 +161,29 @@ impl WrittenMany {
                 }
             }
         }
+        if were_stored.iter().all(Option::is_none) {
+            were_stored.clear();
+        }
         let answers = bytes.into();
-        Self { answers, refusals }
+        Self {
+            answers,
+            refusals,
+            were_stored,
+        }
     }
 
     /// Decodes exactly `count` answers, or returns `None`.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
         let mut rest = &self.answers[..];
         let mut refusals = self.refusals.into_iter();
+        let mut were_stored = self.were_stored.into_iter();
         let mut answers = Vec::with_capacity(count);
         for _ in 0..count {
             answers.push(match take(&mut rest)? {
-                [WRITTEN] => Answer::Written(Written { superseded: None }),
+                [WRITTEN] => Answer::Written(Written::default()),
                 [SUPERSEDED] => Answer::Written(Written {
                     superseded: Some(take_version(&mut rest)?),
+                    was_stored: were_stored.next().flatten(),
                 }),
                 [REFUSED] => Answer::Refused(refusals.next()?),
                 _ => return None,
@@ -200,7 +219,14 @@ mod tests {
 
     fn answers() -> impl Strategy<Value = Vec<Answer>> {
         let version = records().prop_map(|record| record.head.version);
-        let written = prop::option::of(version).prop_map(|superseded| Written { superseded });
+        let superseded = (version, any::<Option<bool>>()).prop_map(|(version, was_stored)| {
+            let superseded = Some(version);
+            Written {
+                superseded,
+                was_stored,
+            }
+        });
+        let written = prop::option::of(superseded).prop_map(Option::unwrap_or_default);
         let answer = prop_oneof![
             3 => written.prop_map(Answer::Written),
             1 => Just(refused(RefusalKind::NotReplica)),

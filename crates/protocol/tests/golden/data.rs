@@ -434,7 +434,7 @@ fn answers_to_writes_and_refusals_never_change() {
         ),
         (
             "superseded",
-            Answer::Written(Written { superseded }),
+            Answer::Written(Written::new(superseded)),
             "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f6465cf010203\
              0405060708a565706f636808a774696d655f6d73cf0000018bcfe56802a46c6f616482a9\
              696e5f666c6967687402aa736572766963655f7573cc96a7726573756c74739181a77772\

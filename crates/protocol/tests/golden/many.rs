@@ -165,7 +165,7 @@ fn batch_write_reply_encoding_is_stable() {
     let written = WrittenMany::new(&[
         Answer::Written(Written::default()),
         Answer::Refused(Refusal::new(RefusalKind::NotReplica, "no")),
-        Answer::Written(Written { superseded }),
+        Answer::Written(Written::new(superseded)),
     ]);
     let golden = format!(
         "81ac7772697474656e5f6d616e7982a7616e7377657273c423000301{}\

@@ -8,10 +8,13 @@
 //! therefore gets more pages in flight, and a page of a few records needs no rest.
 
 use super::stream::PAGE_BYTES;
+use crate::fair::Priority;
 use std::collections::BTreeMap;
 
 /// A rest is this many times as long as the work.
 const REST_FACTOR: u64 = 3;
+/// Data is at risk until a rebuild ends, so its rests at most double its duration.
+const REBUILD_REST_FACTOR: u64 = 1;
 
 /// How fast a node moves data beside its clients.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +23,8 @@ pub struct Limits {
     pub cores: usize,
     /// The minimum rate, in bytes a second.
     pub bytes_per_second_min: u64,
+    /// That of a rebuild, if it is higher.
+    pub rebuild_bytes_per_second_min: u64,
 }
 
 /// The slots of the streams that a node receives.
@@ -38,8 +43,9 @@ pub struct Slot {
 }
 
 /// What a page has cost this node. Times are monotonic.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Work {
+    priority: Priority,
     began_ms: u64,
     /// The time spent waiting for other nodes, which bound their own part.
     pub(crate) waited_ms: u64,
@@ -53,21 +59,30 @@ impl Limits {
     }
 
     /// The time that these bytes take at the minimum rate.
-    fn allowed_ms(self, bytes: usize) -> u64 {
-        bytes as u64 * 1_000 / self.bytes_per_second_min.max(1)
+    fn allowed_ms(self, priority: Priority, bytes: usize) -> u64 {
+        let rate = match priority {
+            Priority::Rebuild => self.rebuild_bytes_per_second_min,
+            Priority::Normal => 0,
+        };
+        bytes as u64 * 1_000 / rate.max(self.bytes_per_second_min).max(1)
     }
 
     /// When the rest ends after work that ends now, if `slots` such pages run side by side.
     pub(crate) fn rested_ms(self, work: Work, slots: usize, now_ms: u64) -> u64 {
         let worked_ms = now_ms.saturating_sub(work.began_ms + work.waited_ms);
-        let latest_ms = work.began_ms + self.allowed_ms(work.bytes * slots);
-        latest_ms.min(now_ms + worked_ms * REST_FACTOR)
+        let factor = match work.priority {
+            Priority::Rebuild => REBUILD_REST_FACTOR,
+            Priority::Normal => REST_FACTOR,
+        };
+        let latest_ms = work.began_ms + self.allowed_ms(work.priority, work.bytes * slots);
+        latest_ms.min(now_ms + worked_ms * factor)
     }
 }
 
 impl Work {
-    pub(crate) fn begin(bytes: usize, now_ms: u64) -> Self {
+    pub(crate) fn begin(priority: Priority, bytes: usize, now_ms: u64) -> Self {
         Self {
+            priority,
             began_ms: now_ms,
             waited_ms: 0,
             bytes,
@@ -84,13 +99,13 @@ impl Slots {
         first_ms.map_or(0, |ms| ms - now_ms)
     }
 
-    pub(crate) fn take(&mut self, limits: Limits, now_ms: u64) -> Slot {
+    pub(crate) fn take(&mut self, limits: Limits, priority: Priority, now_ms: u64) -> Slot {
         self.count += 1;
-        let allowed_ms = limits.allowed_ms(PAGE_BYTES * limits.slots());
+        let allowed_ms = limits.allowed_ms(priority, PAGE_BYTES * limits.slots());
         self.held.insert(self.count, now_ms + allowed_ms);
         Slot {
             number: self.count,
-            work: Work::begin(0, now_ms),
+            work: Work::begin(priority, 0, now_ms),
         }
     }
 
@@ -108,10 +123,21 @@ mod tests {
     const LIMITS: Limits = Limits {
         cores: 2,
         bytes_per_second_min: 4_000_000,
+        rebuild_bytes_per_second_min: 16_000_000,
     };
 
     /// The pages that end in ten seconds, if each takes this long here and at its source.
     fn pages(limits: Limits, bytes: usize, worked_ms: u64, waited_ms: u64) -> usize {
+        pages_of(Priority::Normal, limits, bytes, worked_ms, waited_ms)
+    }
+
+    fn pages_of(
+        priority: Priority,
+        limits: Limits,
+        bytes: usize,
+        worked_ms: u64,
+        waited_ms: u64,
+    ) -> usize {
         let mut slots = Slots::default();
         let mut in_flight = Vec::<Slot>::new();
         let mut count = 0;
@@ -123,7 +149,7 @@ mod tests {
                 count += 1;
             }
             while slots.wait_ms(limits, now_ms) == 0 {
-                in_flight.push(slots.take(limits, now_ms));
+                in_flight.push(slots.take(limits, priority, now_ms));
             }
         }
         count
@@ -145,6 +171,16 @@ mod tests {
         for (worked_ms, waited_ms) in [(50, 0), (400, 0), (1, 400)] {
             let bytes = pages(LIMITS, PAGE_BYTES, worked_ms, waited_ms) * PAGE_BYTES;
             assert!((38_000_000..42_000_000).contains(&bytes), "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_rebuild_rests_for_half_of_the_time_at_most_and_keeps_its_minimum_rate() {
+        let pages = |worked_ms| pages_of(Priority::Rebuild, LIMITS, PAGE_BYTES, worked_ms, 0);
+        assert_eq!([1, 10].map(pages), [10_000, 1_000]);
+        for worked_ms in [20, 400] {
+            let bytes = pages(worked_ms) * PAGE_BYTES;
+            assert!((155_000_000..168_000_000).contains(&bytes), "{bytes}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! A write batch under construction. Later mutations in it see the changes of earlier ones.
 
 use super::Decided;
+use super::overwritten::Overwrites;
 use crate::hints::forward::queue::Queued;
 use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
@@ -31,6 +32,7 @@ pub(super) struct Draft {
     pub(super) needs_sync: bool,
     pub(super) corrupt: Vec<Bytes>,
     pub(super) forwarded: Vec<Queued>,
+    pub(super) overwrites: Overwrites,
     sibling_explosions: Vec<u32>,
     ready: Vec<OwnershipChange>,
     batch: Batch,
@@ -75,6 +77,7 @@ impl Draft {
             needs_sync: false,
             corrupt: Vec::new(),
             forwarded: Vec::new(),
+            overwrites: Overwrites::default(),
             sibling_explosions: Vec::new(),
             ready: Vec::new(),
             batch: Batch::new(),
@@ -415,6 +418,7 @@ impl Draft {
             ready: self.ready,
             replaced: self.replaced,
             forwarded: self.forwarded,
+            overwrites: self.overwrites,
         }
     }
 }

@@ -152,13 +152,7 @@ impl Replica {
         invariant!(self, draft.is_no_older(key, held), "no older record wins");
         draft.touched.extend(hash);
         draft.needs_sync |= changed && durable;
-        let newer = current.map(|stored| stored.head.version);
-        let superseded = match mutation {
-            Mutation::Write(write) => newer.filter(|v| *v > write.record.head.version),
-            Mutation::Touch(touch) => newer.filter(|v| *v > touch.version),
-            _ => None,
-        };
-        Answer::Written(Written { superseded })
+        Answer::Written(written(mutation, held, draft))
     }
 
     /// Merges a record into the stored one. Returns whether that changed it.
@@ -172,6 +166,8 @@ impl Replica {
         let fresher = fault!(self, StaleOverwrites)
             || current
                 .is_none_or(|stored| record.head.freshness(&stored.head) == Ordering::Greater);
+        let replaced = current.filter(|_| fresher).map(|old| old.head.version);
+        draft.overwrites.replace(replaced, &record.head.version);
         if fresher && *gone {
             // A needless delete would be written and compacted too.
             if current.is_some_and(|stored| matches!(stored.value, StoredValue::Separate(_))) {
@@ -251,6 +247,20 @@ impl Replica {
     }
 }
 
+/// The answer to a mutation that has found the header `held`.
+fn written(mutation: &Mutation, held: Option<&Head>, draft: &mut Draft) -> Written {
+    let own = match mutation {
+        Mutation::Write(write) => write.record.head.version,
+        Mutation::Touch(touch) => touch.version,
+        _ => return Written::default(),
+    };
+    let superseded = held.map(|held| held.version).filter(|held| *held > own);
+    if superseded.is_some() && matches!(mutation, Mutation::Write(_)) {
+        draft.overwrites.superseded.push((draft.answers.len(), own));
+    }
+    Written::new(superseded)
+}
+
 /// Refuses a client's write that is new to this replica and almost a grace period old.
 fn refuse_overdue(
     context: RequestContext<'_>,
@@ -306,6 +316,10 @@ fn restore(
 ) {
     let fresher =
         |stored: &Stored, copy: &Copy| stored.head.freshness(&copy.head) == Ordering::Greater;
+    if let (Some(copy), Ok(Some(stored))) = (copy, &current) {
+        let replaced = Some(stored.head.version).filter(|_| !fresher(stored, copy));
+        draft.overwrites.replace(replaced, &copy.head.version);
+    }
     match (copy, current) {
         (Some(copy), Ok(Some(stored))) if fresher(&stored, copy) => draft.put_head(key, stored),
         (Some(Copy { head, value }), _) if head.kind == Kind::Tombstone || value.is_some() => {

@@ -311,6 +311,8 @@ pub(super) fn merge_record(
     if !is_newer {
         return Ok(false);
     }
+    let replaced = current.as_ref().map(|old| old.head.version);
+    draft.overwrites.replace(replaced, &head.version);
     match value {
         Some(value) => draft.put(key, &Record { head, value }, current.as_ref()),
         None => merge::put_gone(key, head, draft),

@@ -24,6 +24,7 @@ use annulet_protocol::view::{Member, MemberState, Tip};
 use annulet_ring::placement::replicas::ReplicaSet;
 
 mod hinted;
+mod overwritten;
 mod races;
 mod replication;
 mod siblings;
@@ -233,7 +234,7 @@ fn version(write: &Write) -> Version {
     write.record.head.version
 }
 
-const WRITTEN: Answer = Answer::Written(Written { superseded: None });
+const WRITTEN: Answer = Answer::Written(Written::new(None));
 
 #[test]
 fn each_invalid_request_gets_its_own_refusal_kind() {
@@ -359,7 +360,7 @@ fn higher_version_wins_in_any_order_of_arrival() {
     ] {
         let mut rig = Rig::new();
         assert_eq!(rig.write(first), WRITTEN);
-        assert_eq!(rig.write(second), Answer::Written(Written { superseded }));
+        assert_eq!(rig.write(second), Answer::Written(Written::new(superseded)));
         assert_eq!(rig.found(GROUP, "k"), Some(new.record.clone()));
     }
 }
@@ -392,7 +393,7 @@ fn a_delete_leaves_a_tombstone_that_older_writes_do_not_undo() {
     assert_eq!(rig.write(&delete), WRITTEN);
     let late = repair(put(GROUP, "k", NOW_MS + 4, text("late")));
     let superseded = Some(version(&delete));
-    assert_eq!(rig.write(&late), Answer::Written(Written { superseded }));
+    assert_eq!(rig.write(&late), Answer::Written(Written::new(superseded)));
     assert_eq!(
         rig.found(GROUP, "k").map(|r| r.head.kind),
         Some(Kind::Tombstone)
@@ -412,7 +413,7 @@ fn client_timestamp_too_far_ahead_is_refused_unless_superseded() {
     let incoming = repair(put(GROUP, "k", limit_ms + 3, text("brought")));
     assert_eq!(rig.write(&incoming), WRITTEN, "repairs skip the skew check");
     let superseded = Some(version(&incoming));
-    assert_eq!(rig.write(&ahead), Answer::Written(Written { superseded }));
+    assert_eq!(rig.write(&ahead), Answer::Written(Written::new(superseded)));
     let further = put(GROUP, "k", limit_ms + 5, text("v"));
     assert_eq!(
         refused(&rig.write(&further)),

@@ -2,6 +2,7 @@
 //! [quarantined hints](crate::hints::quarantine), which uses the same rounds.
 
 use super::{Kind, Node, Notice, Outcome, Pace, Plan, Request, Settings, Worker};
+use crate::fair::Priority;
 use crate::hints::quarantine::QuarantineReview;
 use crate::hints::store::Tally;
 use crate::rebalance::cleanup;
@@ -94,7 +95,7 @@ impl Worker for Drainer {
             let Some(round) = round? else {
                 return Ok(Pace::after(POLL_MS));
             };
-            self.work = Some(Work::begin(round.bytes(), now_ms));
+            self.work = Some(Work::begin(Priority::Normal, round.bytes(), now_ms));
             self.exchange.begin(round, plan);
         } else if let Some(ended) = self.exchange.advance(node, plan) {
             self.report_corruption(&ended, plan);

@@ -95,7 +95,8 @@ impl Worker for Streaming {
                 break wait_ms;
             };
             let is_throttled = node.has_clients && streamer.is_throttled(&request);
-            let slot = is_throttled.then(|| self.slots.take(limits, now_ms));
+            let priority = streamer.rebuilds.priority(request.asked.from);
+            let slot = is_throttled.then(|| self.slots.take(limits, priority, now_ms));
             plan.start(Job::Compare(Page { request, slot }, Ok(0)), Action::Read);
         };
         if self.probe_ms <= now_ms {

@@ -33,6 +33,7 @@ pub(crate) fn settings() -> Settings {
         moves: throttle::Limits {
             cores: 2,
             bytes_per_second_min: 4_000_000,
+            rebuild_bytes_per_second_min: 16_000_000,
         },
         max_bytes: None,
     }
@@ -309,8 +310,8 @@ fn a_page_that_outlives_its_stream_leaves_no_progress() {
 }
 
 #[test]
-fn beside_clients_a_move_has_two_pages_in_flight_unless_it_is_a_rebuild() {
-    for (has_clients, is_dead, pages) in [(false, false, 16), (true, false, 2), (true, true, 16)] {
+fn beside_clients_a_move_or_a_rebuild_has_two_pages_in_flight() {
+    for (has_clients, is_dead, pages) in [(false, true, 16), (true, false, 2), (true, true, 2)] {
         let mut bench = Bench::new(streaming::Streaming::default(), MemoryStore::default());
         let mut members: Vec<_> = bench.view.members.iter().cloned().collect();
         members[2].state = MemberState::Leaving;

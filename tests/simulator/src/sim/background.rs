@@ -109,6 +109,7 @@ impl Background {
                 moves: throttle::Limits {
                     cores: 2,
                     bytes_per_second_min: MOVE_RATES[0],
+                    rebuild_bytes_per_second_min: MOVE_RATES[0],
                 },
                 max_bytes: Some((u64::MAX, u64::MAX)),
             },
@@ -132,6 +133,7 @@ impl World {
         let settings = &mut self.servers[server].background.settings;
         settings.forwarding_bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
         settings.moves.bytes_per_second_min = MOVE_RATES[server % 2];
+        settings.moves.rebuild_bytes_per_second_min = 4 * MOVE_RATES[server % 2];
         #[allow(unused_mut)]
         let mut drain = Drain::default();
         #[cfg(feature = "faults")]

@@ -102,6 +102,8 @@ pub(crate) struct Running {
     /// The writes and hints that it has sent, and the replies that report a higher version.
     pub(crate) writes: usize,
     pub(crate) superseded: usize,
+    /// One of those did not say whether the replica had ever stored the write.
+    pub(crate) met_unknown: bool,
     /// The timer that the machine requested when it was last called.
     pub(crate) wake_ms: Option<u64>,
 }
@@ -279,6 +281,7 @@ impl Running {
             met_recovery: false,
             writes: 0,
             superseded: 0,
+            met_unknown: false,
             wake_ms: None,
         }
     }
@@ -332,6 +335,9 @@ impl Client {
         // Deliberate faults show sooner without queues, because more rounds overlap.
         core.hot_keys.is_disabled = fault != Fault::None;
         core.clock.yields_within_skew = core.hot_keys.is_disabled;
+        if fault != Fault::None {
+            core.hedging = Default::default();
+        }
         match fault {
             Fault::None => {}
             #[cfg(feature = "faults")]
@@ -451,6 +457,10 @@ impl World {
             && running.machine.awaits(from.0, from.1)
         {
             running.superseded += usize::from(written.superseded.is_some());
+            running.met_unknown |= written.superseded.is_some() && written.was_stored.is_none();
+            self.oracle
+                .unstored
+                .extend((written.was_stored == Some(false)).then_some(op));
         }
         if let Some(sent) = running.sent.get_mut(&from.1) {
             sent.take(&response);

@@ -9,6 +9,7 @@ use super::world::{Event, World};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::view::View;
+use annulet_replica::rules::overwritten::Overwritten;
 use annulet_replica::storage::{Family, Store};
 use rand::Rng;
 use rand::seq::IndexedRandom;
@@ -303,6 +304,8 @@ impl World {
     /// Makes a started node begin to serve requests.
     pub(crate) fn come_up(&mut self, server: usize) {
         self.servers[server].state = State::Up;
+        let overwritten = Overwritten::new(super::server::OVERWRITTEN_SETS);
+        self.servers[server].overwritten = (overwritten, self.true_ms());
         if self.options.fault.renews_incarnation() {
             self.servers[server].replica.incarnation = Incarnation(self.rng.random());
         }

@@ -3,7 +3,7 @@
 use super::scenario::{Micros, Scenario};
 use super::server::Return;
 use super::world::{Event, World};
-use annulet_protocol::message::{Operation, Request};
+use annulet_protocol::message::{Operation, Request, Source};
 use annulet_replica::fair::{FairQueue, Flow, Size};
 use rand::Rng;
 
@@ -58,5 +58,45 @@ impl World {
         let at_us = (self.now_us + service_us).max(self.servers[server].stalled_until_us);
         let life = self.servers[server].life;
         self.schedule_at(at_us, Event::ServerRuns { server, life });
+    }
+}
+
+impl World {
+    /// Counts the kinds of operations for coverage.
+    pub(crate) fn record_operations(&mut self, batch: &[Queued]) {
+        for operation in batch.iter().flat_map(|queued| &queued.request.operations) {
+            let name = match operation {
+                Operation::Read(read) if read.head_only => "read_head",
+                Operation::Read(read) if read.hinted => "read_hinted",
+                Operation::Read(read) if read.value_bytes_max.is_some() => "read_digest",
+                Operation::Read(_) => "read",
+                Operation::Write(write) if write.gone => "write_header",
+                Operation::Write(write) => match write.source {
+                    Source::FirstHand => "write_client",
+                    Source::Repair => "write_repair",
+                    Source::Handoff => "write_handoff",
+                },
+                Operation::Hint(_) => "hint",
+                Operation::AssignDot(assign) if assign.replicas.is_empty() => "assign_dot",
+                Operation::AssignDot(_) => "assign_dot_hint",
+                Operation::Merge(merge) if !merge.replicas.is_empty() => "merge_hint",
+                Operation::Merge(_) => "merge",
+                Operation::Compare(_) => "compare",
+                Operation::Replicated(_) => "replicated",
+                Operation::Touch(_) => "touch",
+                Operation::Scan(_) => "scan",
+                Operation::StreamRange(asked) if asked.digest.is_some() => "copy_compared",
+                Operation::StreamRange(_) => "copy",
+                Operation::ReadRegister(_) => "read_register",
+                Operation::Prepare(_) => "prepare",
+                Operation::Accept(_) => "accept",
+                Operation::Learn(_) => "learn",
+                Operation::Repair(_) => "repair",
+                Operation::Pull(_) | Operation::Settle(_) => "delegated",
+                Operation::Queue(_) => "queue",
+                Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
+            };
+            self.coverage.hit("operation", name);
+        }
     }
 }

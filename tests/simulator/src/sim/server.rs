@@ -31,7 +31,10 @@ use annulet_replica::key_queue::KeyQueues;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
-use annulet_replica::rules::{Demand, FullQuota, Mutation, ReadAnswers, Replica, RequestContext};
+use annulet_replica::rules::overwritten::Overwritten;
+use annulet_replica::rules::{
+    Decided, Demand, FullQuota, Mutation, ReadAnswers, Replica, RequestContext,
+};
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Family, Store};
@@ -45,6 +48,9 @@ const ASYNC_SYNC_US: Micros = 10_000;
 const BATCH_MAX: usize = 4;
 /// Maximum length of the request queue of a node that is not overloaded.
 pub(crate) const QUEUE_MAX: usize = 64;
+
+/// Few enough for a node to forget.
+pub(crate) const OVERWRITTEN_SETS: usize = 2;
 
 /// A node's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +88,8 @@ pub(crate) struct Server {
     pub(crate) step_ms: u64,
     /// When its last reboot would have ended. Simulated restarts are faster than real ones.
     pub(crate) started_ms: u64,
+    /// The versions that it has replaced since it came up, and when that was.
+    pub(crate) overwritten: (Overwritten, u64),
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
     /// The size of its disk, if that is limited.
@@ -179,6 +187,7 @@ impl Server {
             skew_ms,
             step_ms: 0,
             started_ms: 0,
+            overwritten: (Overwritten::new(OVERWRITTEN_SETS), 0),
             clock_trusted: true,
             disk_full: false,
             disk_bytes: None,
@@ -224,6 +233,16 @@ impl Server {
             view: &self.view,
             unready: &self.unready,
             marks: &self.marks,
+        }
+    }
+
+    /// Faults are injected into nodes that remember nothing, as those of 0.7.0 do.
+    fn recall(&self, decided: &mut Decided, now_ms: u64, fault: Fault) {
+        let (overwritten, started_ms) = &self.overwritten;
+        let mut context = self.context(now_ms);
+        context.started_ms = *started_ms;
+        if fault == Fault::None {
+            decided.recall(overwritten, context);
         }
     }
 
@@ -478,6 +497,7 @@ impl World {
             writes.iter().map(|(epoch, m)| (*epoch, m)),
         );
         let mut decided = decided.expect("a store in memory does not fail");
+        at.recall(&mut decided, now_ms, self.options.fault);
         at.index(&mut decided, now_ms);
         at.background.shared.record_corrupt(&decided.corrupt);
         at.background
@@ -577,43 +597,6 @@ impl World {
         let epoch = self.servers[server].view.ordinal();
         let mutations: Vec<_> = mutations.iter().map(|m| (epoch, m.clone())).collect();
         self.decide_writes(server, &mutations);
-    }
-
-    fn record_operations(&mut self, batch: &[Queued]) {
-        for operation in batch.iter().flat_map(|queued| &queued.request.operations) {
-            let name = match operation {
-                Operation::Read(read) if read.head_only => "read_head",
-                Operation::Read(read) if read.hinted => "read_hinted",
-                Operation::Read(read) if read.value_bytes_max.is_some() => "read_digest",
-                Operation::Read(_) => "read",
-                Operation::Write(write) if write.gone => "write_header",
-                Operation::Write(write) => match write.source {
-                    Source::FirstHand => "write_client",
-                    Source::Repair => "write_repair",
-                    Source::Handoff => "write_handoff",
-                },
-                Operation::Hint(_) => "hint",
-                Operation::AssignDot(assign) if assign.replicas.is_empty() => "assign_dot",
-                Operation::AssignDot(_) => "assign_dot_hint",
-                Operation::Merge(merge) if !merge.replicas.is_empty() => "merge_hint",
-                Operation::Merge(_) => "merge",
-                Operation::Compare(_) => "compare",
-                Operation::Replicated(_) => "replicated",
-                Operation::Touch(_) => "touch",
-                Operation::Scan(_) => "scan",
-                Operation::StreamRange(asked) if asked.digest.is_some() => "copy_compared",
-                Operation::StreamRange(_) => "copy",
-                Operation::ReadRegister(_) => "read_register",
-                Operation::Prepare(_) => "prepare",
-                Operation::Accept(_) => "accept",
-                Operation::Learn(_) => "learn",
-                Operation::Repair(_) => "repair",
-                Operation::Pull(_) | Operation::Settle(_) => "delegated",
-                Operation::Queue(_) => "queue",
-                Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
-            };
-            self.coverage.hit("operation", name);
-        }
     }
 
     fn refuse_all(&mut self, server: usize, from: Return, request: &Request, kind: RefusalKind) {

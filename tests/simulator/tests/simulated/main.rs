@@ -13,6 +13,7 @@ mod faults;
 mod floor_model;
 mod locks;
 mod metadata_model;
+mod order;
 mod recoveries;
 mod regions;
 mod repair;

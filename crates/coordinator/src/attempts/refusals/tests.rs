@@ -237,7 +237,7 @@ fn a_full_disk_is_named_even_if_another_replica_is_down() {
             answered += 1;
             let response = match send.node.0 {
                 1 => Ok(refusal(RefusalKind::Full)),
-                2 => Ok(Answer::Written(Written { superseded: None })),
+                2 => Ok(Answer::Written(Written::new(None))),
                 _ if is_killed => Err(not_sent()),
                 _ => continue,
             };

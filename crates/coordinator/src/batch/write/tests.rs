@@ -83,7 +83,7 @@ impl MockNode {
             let superseded = Some(record(9, None).head.version);
             match says.get(usize::from(key[key.len() - 1] - b'0')) {
                 None | Some(0) => WRITTEN,
-                Some(1) => Answer::Written(Written { superseded }),
+                Some(1) => Answer::Written(Written::new(superseded)),
                 Some(2) => refusal(RefusalKind::Full),
                 Some(_) => refusal(RefusalKind::SkewedClock),
             }

@@ -120,7 +120,7 @@ fn touch_reports_a_superseding_version() {
     let mut rig = found();
     let newer = record(9, None).head.version;
     let superseded = Some(newer);
-    rig.answer(1, Answer::Written(Written { superseded }));
+    rig.answer(1, Answer::Written(Written::new(superseded)));
     rig.answer(2, WRITTEN);
     let done = rig.done.clone().expect("a result").expect("a success");
     assert_eq!(done.superseded, Some(newer));

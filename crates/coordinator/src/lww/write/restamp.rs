@@ -1,19 +1,20 @@
 //! Stamps a write again when an earlier event with a higher timestamp would discard it.
 //!
-//! Another client may have written the key with a clock that is slightly ahead. After the clocks of
-//! most nodes were ahead, future timestamps also remain in versions and in the `closed` marks of
-//! ranges. The expiry time stays as it was, in cluster time.
+//! After the clocks of most nodes were ahead, future timestamps remain in versions and in the
+//! `closed` marks of ranges. The expiry time stays as it was, in cluster time.
 //!
-//! A recent tombstone may instead be a reaction to this very put, which a reader found on the first
-//! replica. A put therefore passes such a tombstone only if no node has stored the put. Replies do
-//! not say whether the higher version is a tombstone, so the put may have to read its header.
+//! Where the replies cannot [tell](super::order) whether a higher version came before the write,
+//! the timestamps decide. A recent tombstone may then be a reaction to this very put, so the put
+//! passes it only if no node has stored the put. Replies do not say whether the higher version is a
+//! tombstone, so the put may have to read its header.
 //!
 //! A put that cannot pass a tombstone from the future fails, because that may be an old delete.
 
-use super::{Change, Fallbacks, WriteDone, WriteOperation};
+use super::{Change, Fallbacks, Order, WriteDone, WriteOperation};
 use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
+use crate::time::own_writes::Successor;
 use crate::{Attempt, Effects, Response};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -36,7 +37,7 @@ pub(super) struct Restamps {
     count: u8,
     pub(super) is_disabled: bool,
     /// It is above every version that its quorum held, so a higher one is a concurrent write.
-    is_above_quorum: bool,
+    pub(super) is_above_quorum: bool,
     /// A replica has stored it, or a hint was sent.
     pub(super) may_be_readable: bool,
     pub(super) lookup: Option<Box<Lookup>>,
@@ -67,15 +68,16 @@ impl Restamps {
 }
 
 impl WriteOperation {
-    /// Starts over if the quorum holds a higher version that may have been written before this
-    /// call. Returns `false` if the write is to succeed as it is.
-    pub(super) fn overtake_earlier_version(
+    /// Starts over if `winner` may have been written before this call. Returns `false` if the write
+    /// is to succeed as it is.
+    pub(super) fn overtake_by_timestamps(
         &mut self,
         core: &mut Core,
         now: Now,
+        winner: Version,
         effects: &mut Effects<WriteDone>,
     ) -> bool {
-        let (Change::Record(record), Some(winner)) = (&self.change, self.superseded) else {
+        let Change::Record(record) = &self.change else {
             return false;
         };
         let ctx = &self.ctx;
@@ -89,12 +91,11 @@ impl WriteOperation {
         } else {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
-            let during_call = own.stamp.millis() + CLOSE_MS + 1..=ctx.steady_ms(core, now);
-            !during_call.contains(&winner.stamp.millis())
+            !self.is_during_call(core, now, winner.stamp)
                 && !core.clock.yields_within_skew
-                && core.clock.is_latest(ctx.hash, ctx.op.sequence)
+                && self.successor(core) == Successor::None
         };
-        if self.restamps.is_disabled || self.restamps.is_above_quorum || !overtakes {
+        if !overtakes {
             return false;
         }
         let is_put = record.head.kind == Kind::Value;
@@ -125,7 +126,7 @@ impl WriteOperation {
     /// Waits while the put may still get to pass `winner`. Returns `false` once it has lost.
     fn await_lookup(
         &mut self,
-        core: &Core,
+        core: &mut Core,
         now: Now,
         winner: Version,
         effects: &mut Effects<WriteDone>,
@@ -154,17 +155,23 @@ impl WriteOperation {
         if matches!(self.ctx.level, Level::One | Level::Available) {
             return false;
         }
-        self.fail(Error::new(ErrorKind::Unavailable, why), effects);
+        self.fail(core, Error::new(ErrorKind::Unavailable, why), effects);
         true
     }
 
     /// Whether no client with the right time can have given this timestamp yet.
-    fn is_ahead(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
-        let own_ms = self
-            .change
-            .head()
-            .map_or(0, |own| own.version.stamp.millis());
-        stamp.millis() > own_ms.max(self.ctx.steady_ms(core, now)) + CLOSE_MS
+    pub(super) fn is_ahead(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        stamp.millis() > self.stamp_ms().max(self.ctx.steady_ms(core, now)) + CLOSE_MS
+    }
+
+    /// Whether this timestamp was clearly given after the write's own, and is not ahead.
+    pub(super) fn is_during_call(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        (self.stamp_ms() + CLOSE_MS + 1..=self.ctx.steady_ms(core, now)).contains(&stamp.millis())
+    }
+
+    fn stamp_ms(&self) -> u64 {
+        let head = self.change.head();
+        head.map_or(0, |own| own.version.stamp.millis())
     }
 
     fn begin_lookup(&mut self, now: Now, version: Version, effects: &mut Effects<WriteDone>) {
@@ -215,6 +222,20 @@ impl WriteOperation {
         !self.restamps.is_disabled && head.is_some_and(|head| head.newest() <= closed)
     }
 
+    pub(super) fn take_new_stamp(&mut self, core: &mut Core, now: Now) {
+        let (hash, sequence) = (self.ctx.hash, self.ctx.op.sequence);
+        let stamp = core.clock.next_renewal_stamp(hash, sequence, now);
+        self.change.restamp(&self.ctx, stamp);
+        if self.is_own_write() {
+            core.clock.own_writes.pass(hash);
+        }
+    }
+
+    /// Whether it takes part in the order of its client's puts and deletes.
+    pub(super) fn is_own_write(&self) -> bool {
+        matches!(self.change, Change::Record(_)) && !self.restamps.is_disabled
+    }
+
     /// Sends the write to all replicas again, with a timestamp above `above`.
     pub(super) fn restamp(
         &mut self,
@@ -230,15 +251,16 @@ impl WriteOperation {
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
-            return self.fail(Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE), effects);
+            return self.fail(
+                core,
+                Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE),
+                effects,
+            );
         }
         self.restamps.count += 1;
         self.restamps.lookup = None;
-        let stamp = match self.change {
-            Change::Touch(_) => core.clock.next_renewal_stamp(hash, sequence, now),
-            Change::Record(_) | Change::Merge(_) => core.clock.next_stamp(hash, sequence, now),
-        };
-        self.change.restamp(&self.ctx, stamp);
+        self.order = Order::default();
+        self.take_new_stamp(core, now);
         self.fallbacks = Fallbacks::default();
         self.superseded = None;
         self.taken.clear();

@@ -11,6 +11,7 @@ use annulet_protocol::view::{Member, View};
 
 mod forward;
 mod hints;
+mod order;
 mod restamp;
 
 fn put(level: Level) -> Rig<WriteOperation> {
@@ -301,7 +302,7 @@ fn superseding_version_is_reported_and_advances_the_clock() {
     let newer = record(300, None).head.version;
     rig.pass(300);
     let superseded = Some(newer);
-    rig.answer(1, Answer::Written(Written { superseded }));
+    rig.answer(1, Answer::Written(Written::new(superseded)));
     rig.answer(2, WRITTEN);
     let done = rig.done.clone().expect("a result").expect("a success");
     assert_eq!(done.superseded, Some(newer));

@@ -22,6 +22,7 @@ fn the_stale_replica_pulls_the_record_before_the_read_returns() {
         bucket: BUCKET,
         key: KEY.into(),
         from: vec![NodeId(newest)],
+        version: Some(record(9, None).head.version),
     });
     assert_eq!(rig.sent_since(2), [(stale, "pull")]);
     assert_eq!((&rig.sent[2].operation, &rig.done), (&pull, &None));

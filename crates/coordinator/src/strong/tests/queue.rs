@@ -190,14 +190,19 @@ fn a_write_that_gets_no_turn_is_not_applied_and_names_contention() {
 }
 
 #[test]
-fn a_preempted_write_waits_for_the_slow_refusal_that_decides_its_outcome() {
+fn a_preempted_write_reads_the_log_while_it_waits_for_the_refusal_that_decides_its_outcome() {
     let mut rig = put(after_a_turn(0));
+    let accept = rig.sent.iter().find(|send| send.node.0 == 3);
+    let accept = accept.unwrap().attempt;
     for node in [1, 2] {
         rig.answer(node, preempted(HIGH + 1_000));
     }
-    rig.pass(5 * PREEMPTED_MS);
-    rig.answer(3, preempted(HIGH + 1_000));
-    assert_eq!(rig.sent_since(3), [(1, "queue")]);
+    rig.pass(10);
+    assert_eq!(rig.sent_since(3), [1, 2, 3].map(|node| (node, "look")));
+    assert!(rig.machine.exposed);
+    rig.respond_to(3, accept, 1, Ok(preempted(HIGH + 1_000)));
+    rig.pass(TIMEOUT_MS);
+    assert_eq!(rig.outcome().1, Some(Outcome::NotApplied));
 }
 
 #[test]

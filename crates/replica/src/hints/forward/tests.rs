@@ -15,7 +15,7 @@ use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 
 const NOW_MS: u64 = 1_000_000;
-const WRITTEN: Answer = Answer::Written(Written { superseded: None });
+const WRITTEN: Answer = Answer::Written(Written::new(None));
 
 struct Node {
     replica: Replica,

@@ -1,7 +1,6 @@
 //! Decides which stream gets the next page request.
 
 use super::{Job, PageRequest, Progress, Streamer};
-use crate::fair::Priority;
 use crate::rebalance::ownership::OwnershipChange;
 use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
@@ -13,14 +12,14 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) const PAGES_PER_SOURCE_MAX: usize = 8;
 
 impl Streamer {
-    /// Whether a page is [throttled](crate::rebalance::throttle) beside clients. A rebuild is not,
-    /// and a page from another region has its window.
+    /// Whether a page is [throttled](crate::rebalance::throttle) beside clients. A page from
+    /// another region has its window instead.
     pub fn is_throttled(&self, request: &PageRequest) -> bool {
         self.throttles(&request.job())
     }
 
     fn throttles(&self, job: &Job) -> bool {
-        !self.remote.contains(job.source) && self.rebuilds.priority(job.from) == Priority::Normal
+        !self.remote.contains(job.source)
     }
 
     /// Whether a source may get another request, given those in flight to each. A slow source must

@@ -8,7 +8,7 @@ use crate::storage::Span;
 use annulet_protocol::message::Operation;
 use annulet_protocol::siblings::message::Replicated;
 
-const WRITTEN: Answer = Answer::Written(Written { superseded: None });
+const WRITTEN: Answer = Answer::Written(Written::new(None));
 
 fn round(rig: &Rig, spreader: &mut SiblingRepair) -> (Round, Vec<Task>) {
     let round = spreader.round(&rig.store, &rig.view, NodeId(1), rig.now_ms, |_| false);

@@ -14,7 +14,7 @@ use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::siblings::{Actor, Write as Value};
 use std::cell::Cell;
 
-const WRITTEN: Answer = Answer::Written(Written { superseded: None });
+const WRITTEN: Answer = Answer::Written(Written::new(None));
 
 fn value(bucket: u32, key: &str, sequence: u64, bytes: Bytes) -> Value {
     let op = OpId {

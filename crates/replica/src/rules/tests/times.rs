@@ -88,7 +88,7 @@ fn a_touch_neither_overwrites_nor_undeletes() {
         rig.write(&newer);
         let answer = rig.mutate(touch(&old, NOW_MS + 5, NOW_MS + 50));
         let superseded = Some(version(&newer));
-        assert_eq!(answer, Answer::Written(Written { superseded }));
+        assert_eq!(answer, Answer::Written(Written::new(superseded)));
         assert_eq!(rig.found(GROUP, "k"), Some(newer.record));
     }
     let to_come = put(GROUP, "k", NOW_MS + 9, text("to come"));
@@ -278,7 +278,7 @@ fn full_disk_accepts_only_deletes_repairs_and_touches() {
     assert_eq!(rig.write(&repair(more)), WRITTEN);
     assert_eq!(rig.mutate(touch(&write, NOW_MS, NOW_MS + 9)), {
         let superseded = rig.found(GROUP, "k").map(|record| record.head.version);
-        Answer::Written(Written { superseded })
+        Answer::Written(Written::new(superseded))
     });
     assert_eq!(rig.write(&put(GROUP, "k", NOW_MS + 2, None)), WRITTEN);
 }

@@ -1,8 +1,8 @@
 //! The order of `lww` writes whose timestamps are close.
 //!
-//! A put that may have been read is not stamped above the delete that follows it. A write does not
-//! lose to one that was acknowledged before it began, unless it is a put after a delete and may
-//! have been read.
+//! A write does not lose to one that was acknowledged before it began. A put that may have been
+//! read is not stamped above the delete that follows it, unless a replica has never stored it.
+//! [`crate::order`] checks what readers see then.
 
 use super::Oracle;
 use crate::sim::client::Machine;
@@ -37,7 +37,7 @@ impl Oracle {
             && others.all(|(other, (_, kind))| *kind == Kind::Tombstone && other.stamp < future);
         let is_closed = self.marks.get(&id.0).is_some_and(|m| first.stamp <= m.0);
         let was_readable = self.readable.contains(&first) && !self.doubled.contains(&first);
-        if passes_deletes && was_readable && !is_closed {
+        if passes_deletes && was_readable && !is_closed && !self.unstored.contains(&op) {
             let why = format!("put {op} stored {first:?}, and then passed a delete as {head:?}");
             self.fail("resurrected", why);
         }
@@ -79,7 +79,7 @@ impl World {
         let sent = self.oracle.begun.get(&done.version);
         let is_put = sent.is_some_and(|(_, record)| record.head.kind == Kind::Value);
         let was_unread = running.superseded == running.writes;
-        if is_put && kind == Kind::Tombstone && !was_unread {
+        if is_put && kind == Kind::Tombstone && !was_unread && running.met_unknown {
             return self.coverage.hit("exemption", "put_yields_to_a_delete");
         }
         let why = format!("write {op} loses to an earlier one: {done:?}");

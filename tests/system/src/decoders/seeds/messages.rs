@@ -175,7 +175,7 @@ fn add_replies(seeds: &mut Seeds) {
         ("siblings", found_siblings(false)),
         ("bare_siblings", found_siblings(true)),
         ("minted", assigned()),
-        ("written", Answer::Written(Written { superseded })),
+        ("written", Answer::Written(Written::new(superseded))),
         ("lacking", Answer::Lacking(Lacking {})),
         ("page", Answer::Page(page)),
         ("copied", Answer::Copied(copied)),

@@ -90,6 +90,7 @@ pub(super) fn add(seeds: &mut Seeds) {
 /// The messages of read-only clients.
 fn add_delegated(seeds: &mut Seeds) {
     let pull = Operation::Pull(Pull {
+        version: None,
         bucket: BUCKET,
         key: KEY,
         from: vec![NodeId(2)],

@@ -8,7 +8,7 @@ const DAY_MS: u64 = 86_400_000;
 fn meet(rig: &mut Rig<WriteOperation>, ahead_ms: u64) -> Version {
     let version = record(ahead_ms, None).head.version;
     let superseded = Some(version);
-    rig.answer(1, Answer::Written(Written { superseded }));
+    rig.answer(1, Answer::Written(Written::new(superseded)));
     rig.answer(2, WRITTEN);
     if rig.machine.restamps.lookup.is_some() {
         rig.answer(1, Answer::FoundHead(record(ahead_ms, None).head));
@@ -23,7 +23,7 @@ fn delete() -> (Head, Answer) {
         ..record(5, None).head
     };
     let superseded = Some(head.version);
-    (head, Answer::Written(Written { superseded }))
+    (head, Answer::Written(Written::new(superseded)))
 }
 
 /// Replicas 1 and 2 have the delete, and replica 1 has reported that it is a tombstone.
@@ -92,7 +92,7 @@ fn a_put_that_cannot_pass_a_delete_from_the_future_fails_and_its_retry_passes() 
                 ..record(ahead_ms, None).head
             };
             let superseded = Some(head.version);
-            (1..=2).for_each(|node| rig.answer(node, Answer::Written(Written { superseded })));
+            (1..=2).for_each(|node| rig.answer(node, Answer::Written(Written::new(superseded))));
             rig.answer(1, Answer::FoundHead(head));
             answer_write(&mut rig, 3, third);
             let unknown = (ErrorKind::Unavailable, Outcome::Unknown);
@@ -151,7 +151,7 @@ fn a_write_whose_second_timestamp_is_refused_has_an_unknown_outcome() {
 fn a_write_does_not_overtake_a_later_call_of_its_own_client() {
     let mut rig = put(Level::Quorum);
     let superseded = Some(record(DAY_MS, None).head.version);
-    rig.answer(1, Answer::Written(Written { superseded }));
+    rig.answer(1, Answer::Written(Written::new(superseded)));
     let later = begin(&mut rig.core, Side::Write, Level::Quorum);
     rig.core.next_stamp_after(&later, None, NOW);
     rig.answer(2, WRITTEN);
