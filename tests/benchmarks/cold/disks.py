@@ -4,34 +4,26 @@ from __future__ import annotations
 
 import os
 import re
-import struct
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
-from compare.processes import run
+from delays import Delays
 
 DELAY_US = 500
 DROP_SECONDS = 0.1
 
 
-class Disks:
+class Disks(Delays):
     """The two kinds of disk, for the stores under `root` that were started with `variables`."""
 
     def __init__(self, root: Path) -> None:
-        self.root, self._delay = root, root / "delay"
-        self._delay.write_bytes(bytes(16))
-        library = root / "slow_disk.so"
-        run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "slow_disk.c"])
-        self.variables = {"LD_PRELOAD": str(library), "SLOW_DISK": str(self._delay)}
+        super().__init__(root)
+        self.root = root
 
     def use(self, kind: str) -> AbstractContextManager[None]:
         return {"local": self._local, "slow": self._slow}[kind]()
-
-    def reads(self) -> int:
-        """The reads that the stores have made from their data files."""
-        return int(struct.unpack("QQ", self._delay.read_bytes())[1])
 
     @contextmanager
     def _local(self) -> Iterator[None]:
@@ -61,12 +53,8 @@ class Disks:
         for file in self._data_files():
             while os.read(file, 1 << 20):
                 pass
-        with self._delay.open("r+b") as delay:
-            os.pwrite(delay.fileno(), struct.pack("Q", DELAY_US), 0)
-            try:
-                yield
-            finally:
-                os.pwrite(delay.fileno(), bytes(8), 0)
+        with self.slow(read_us=DELAY_US):
+            yield
 
     def _data_files(self) -> Iterator[int]:
         for directory, _, names in os.walk(self.root):

@@ -7,7 +7,6 @@ import random
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from pathlib import Path
 
 from cold.disks import Disks
@@ -42,8 +41,7 @@ class ColdAnnulet(Annulet):
     def __init__(self, data: DataSet, build: Build, disks: Disks, stack: ExitStack) -> None:
         super().__init__(data, build, disks.root, stack)
         self.nodes.stop(*self.nodes.all())
-        delayed = replace(build, variables=tuple(disks.variables.items()))
-        self.nodes.start(*self.nodes.all(), build=delayed)
+        self.nodes.start(*self.nodes.all(), build=disks.attach(build))
         self.env = build.env(self.nodes.profile)
 
     def fill(self, bucket: str = "default", keys: int | None = None) -> None:
