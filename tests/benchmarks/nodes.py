@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -72,6 +73,7 @@ def cluster(
     limits: str = "",
     cache_bytes: int | None = None,
     parent: Path | None = None,
+    zones: Sequence[str] = (),
 ) -> Iterator[Nodes]:
     """Starts nodes with default settings except those given, and deletes their data afterwards."""
     parent = parent or Path(os.environ.get("BENCH_DIR") or ROOT / "target").resolve()
@@ -85,6 +87,11 @@ def cluster(
             config.write_text(text.replace(LIMITS, f"disk_ballast_bytes = 0\n{limits}"))
             if cache_bytes:
                 substitute(config, r"(?m)^cache_bytes = \d+$", f"cache_bytes = {cache_bytes}")
+        if zones:
+            members, turns = root / "cluster.toml", itertools.cycle(zones)
+            first, *others = members.read_text().split("[[member]]")
+            placed = (f'[[member]]\nzone = "{next(turns)}"{member}' for member in others)
+            members.write_text(first + "".join(placed))
         started = Nodes(build, root)
         with started:
             try:

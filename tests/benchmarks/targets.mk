@@ -29,8 +29,8 @@ tune-cli: rocksdb ## The same for speed work, into target/tune/annulet; benchmar
 	$(STAGE) $@ cargo build --profile tune -p annulet-cli
 
 # Each word of CASES is GROUP or GROUP/CASE. Any other word is a case of `compare`.
-BENCH_GROUPS := compare redis requests cache cold steady maintenance regions backup overload \
-    contended memory
+BENCH_GROUPS := compare redis requests cache cold steady maintenance faults regions backup \
+    overload contended memory
 qualify = $(if $(filter $(BENCH_GROUPS),$(1))$(findstring /,$(1)),,compare/)$(1)
 NAMED := $(or $(foreach word,$(CASES),$(call qualify,$(word))),compare)
 NAMED_GROUPS := $(foreach word,$(NAMED),$(firstword $(subst /, ,$(word))))
@@ -101,6 +101,10 @@ measure-steady: $(PLAIN_CLI) setup-python $(if $(call includes,steady,sessions),
 measure-maintenance: setup-python $(PLAIN_CLI)
 	scripts/python.sh install $(PLAIN)
 	$(call bench_python,$(PLAIN_BIN)) -m maintenance $(call cases,maintenance) $(SCALED)
+
+measure-faults: setup-python $(PLAIN_CLI)
+	$(if $(call includes,faults,writer),scripts/python.sh install $(PLAIN))
+	$(call bench_python,$(PLAIN_BIN)) -m faults $(call cases,faults) $(SCALED)
 
 measure-backup: quick-python $(BUILD)-cli
 	$(call bench_python,$(MEASURED)/annulet) tests/benchmarks/backup.py $(call cases,backup)

@@ -104,6 +104,20 @@ class Peer(Store):
         command += ["--rate", rate] if rate else []
         return parse_report(run(command, seconds + COMMAND_SECONDS, watch))
 
+    @contextmanager
+    def connect(
+        self, port: int, timeout: float = CONTROL_TIMEOUT_SECONDS
+    ) -> Iterator[ssl.SSLSocket]:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.load_verify_locations(self.certs / "ca.pem")
+        tls.load_cert_chain(self.certs / "client.pem", self.certs / "client.key")
+        with (
+            socket.create_connection((HOST, port), timeout) as plain,
+            tls.wrap_socket(plain, server_hostname=HOST) as connection,
+        ):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            yield connection
+
     def _command(self, workload: str, keys: int, seconds: int, warmup_ms: int) -> list[object]:
         assert self.client
         endpoints = ",".join(f"{HOST}:{port}" for port in self.endpoints())
@@ -182,18 +196,6 @@ class Replicated(Peer):
     def info(self, port: int, section: str = "replication") -> dict[str, str]:
         return dict(re.findall(r"(?m)^(\w+):(.*?)\r?$", self.call(port, f"INFO {section}")))
 
-    @contextmanager
-    def connect(self, port: int) -> Iterator[ssl.SSLSocket]:
-        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        tls.load_verify_locations(self.certs / "ca.pem")
-        tls.load_cert_chain(self.certs / "client.pem", self.certs / "client.key")
-        with (
-            socket.create_connection((HOST, port), CONTROL_TIMEOUT_SECONDS) as plain,
-            tls.wrap_socket(plain, server_hostname=HOST) as connection,
-        ):
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            yield connection
-
     def call(self, port: int, command: str) -> str:
         """Sends a command whose reply is a simple or a bulk string."""
         with self.connect(port) as connection, connection.makefile("rb") as replies:
@@ -227,7 +229,7 @@ class Valkey(Replicated):
             # By default, a replica that falls behind is disconnected and stops costing anything.
             "client-output-buffer-limit": "replica 0 0 0",
         }
-        nodes = (self.node_options(node, self.ports[0]) for node in range(NODES))
+        nodes = (self.node_options(node, self.ports[0]) for node in range(self.nodes))
         return [[self.program, *flags(own | options)] for own in nodes]
 
     def thread_counts(self) -> list[int]:

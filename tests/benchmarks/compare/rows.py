@@ -34,6 +34,8 @@ class DataSet:
     nodes: int = 3
     # Annulet's cache per node. Without it, the nodes share an eighth of the machine's memory.
     cache_bytes: int | None = None
+    # The zones of Annulet's nodes, which take them in turn.
+    zones: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -104,7 +104,7 @@ class Annulet(Store):
         super().__init__(data)
         self.build = build
         self.nodes = stack.enter_context(
-            cluster(build, data.nodes, cache_bytes=data.cache_bytes, parent=work)
+            cluster(build, data.nodes, cache_bytes=data.cache_bytes, parent=work, zones=data.zones)
         )
         # A node only warns of an unknown variable, so a misspelt setting would go unnoticed.
         log = self.nodes.config(1).with_suffix(".err").read_text()

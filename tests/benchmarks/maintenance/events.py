@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import random
-import signal
 import sys
 import tempfile
 import time
@@ -212,29 +211,9 @@ def large(scene: Scene) -> Iterator[Action]:
         yield lambda: scene.flood(100 * KIB, 5000, 64)
 
 
-@contextmanager
-def slow_node(scene: Scene) -> Iterator[Action]:
-    """One of three nodes runs for only 10 ms of every 60."""
-
-    def run() -> float:
-        deadline = time.monotonic() + scene.seconds
-        while time.monotonic() < deadline:
-            scene.nodes.send_signal(signal.SIGSTOP, 3)
-            try:
-                time.sleep(0.05)
-            finally:
-                scene.nodes.send_signal(signal.SIGCONT, 3)
-            time.sleep(0.01)
-        return 0
-
-    scene.resize(3)
-    yield run
-
-
 EVENTS: dict[str, Callable[[Scene], AbstractContextManager[Action]]] = {
     "rest": rest,
     "busy": busy,
-    "slow-node": slow_node,
     "backup": backup,
     "join": join,
     "move": move,
