@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from clocks import Clock, compile_shim
-from harness import COMPAT, NODES, Cluster, lay_out, wait_for
+from harness import COMPAT, NODES, Cluster, lay_out
 from stored import connect
 from test_access import issue
 
@@ -21,11 +21,6 @@ def started(build, root):
     lay_out(build, root / "cluster", partitions=8)
     with Cluster(build, root / "cluster") as cluster:
         cluster.start(*NODES)
-        # For a second after its start, a node cannot tell what it has stored before.
-        with connect(cluster.profile) as client:
-            bucket = client.bucket("default")
-            bucket.put("timer", "", ttl=1.2)
-            wait_for("a second to pass", lambda: not bucket.exists("timer"))
         yield cluster
 
 

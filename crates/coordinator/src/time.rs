@@ -67,7 +67,7 @@ impl ClientClock {
         self.own_writes.end(key, sequence, false);
     }
 
-    /// A timestamp for a touch, or a new one for a write. The latest put or delete stays the latest.
+    /// A timestamp for a touch, or a new one for a write. Neither changes the order of the writes.
     pub fn next_renewal_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
         let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));

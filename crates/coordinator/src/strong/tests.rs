@@ -55,6 +55,7 @@ fn core() -> Core {
 
 fn unprobing(mut core: Core) -> Core {
     core.sends_probes = false;
+    core.hedging = Default::default();
     core
 }
 

@@ -10,6 +10,7 @@ use super::{Decided, RequestContext};
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::message::Answer;
 use annulet_protocol::record::Version;
+use annulet_protocol::time::client::CLOSE_MS;
 use annulet_protocol::timestamp::Stamp;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -45,7 +46,8 @@ impl Overwritten {
         if set.contains(&(version.stamp, version.checksum)) {
             return Some(true);
         }
-        let is_since_start = version.stamp.millis() > context.started_ms + SKEW_MS_MAX;
+        // A clock that is further ahead can make this wrong, but a false denial loses no write.
+        let is_since_start = version.stamp.millis() > context.started_ms + CLOSE_MS;
         let is_complete = set.iter().any(|(stamp, _)| *stamp < version.stamp);
         (is_since_start && is_complete).then_some(false)
     }

@@ -458,9 +458,6 @@ impl World {
         {
             running.superseded += usize::from(written.superseded.is_some());
             running.met_unknown |= written.superseded.is_some() && written.was_stored.is_none();
-            self.oracle
-                .unstored
-                .extend((written.was_stored == Some(false)).then_some(op));
         }
         if let Some(sent) = running.sent.get_mut(&from.1) {
             sent.take(&response);

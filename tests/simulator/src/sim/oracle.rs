@@ -41,8 +41,8 @@ pub(crate) struct Oracle {
     stored: BTreeSet<Version>,
     /// The stored versions that a node could have returned.
     readable: BTreeSet<Version>,
-    /// The operations that a replica has told that it never stored their version.
-    pub(crate) unstored: BTreeSet<u64>,
+    /// Versions that a replica has reported as never stored there.
+    pub(crate) unstored: BTreeSet<Version>,
     /// Versions of writes that were reported as not applied.
     not_applied: BTreeSet<Version>,
     /// Versions of writes that were acknowledged as hints on fallback nodes.

@@ -575,6 +575,9 @@ impl World {
                 self.oracle
                     .fail("full", format!("node {server} accepted {write:?}"));
             }
+            if written.was_stored == Some(false) {
+                self.oracle.unstored.insert(write.record.head.version);
+            }
             let is_readable = written.superseded.is_none();
             self.oracle.stored(write.record.head.version, is_readable);
         }

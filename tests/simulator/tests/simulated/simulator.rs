@@ -15,7 +15,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn seeds_keep_every_promise() {
-    SEEDS.run();
+    SEEDS.run_with_pins(&[1_248]);
 }
 
 #[test]

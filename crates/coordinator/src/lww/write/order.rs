@@ -127,7 +127,7 @@ impl WriteOperation {
         }
     }
 
-    /// The replicas that every earlier write and every read of the level has a share in. During a
+    /// A quorum that overlaps every earlier write, and that every read needs. During a
     /// move those are the current ones. `None` if the level promises no order.
     fn majority(&self) -> Option<Quorum> {
         let mut replicas = self.ctx.replicas();

@@ -201,7 +201,7 @@ fn a_preempted_write_reads_the_log_while_it_waits_for_the_refusal_that_decides_i
     assert_eq!(rig.sent_since(3), [1, 2, 3].map(|node| (node, "look")));
     assert!(rig.machine.exposed);
     rig.respond_to(3, accept, 1, Ok(preempted(HIGH + 1_000)));
-    rig.pass(TIMEOUT_MS);
+    rig.pass(2_000);
     assert_eq!(rig.outcome().1, Some(Outcome::NotApplied));
 }
 

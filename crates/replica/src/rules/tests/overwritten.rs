@@ -41,7 +41,7 @@ fn a_replica_doubts_what_it_may_have_stored_before_its_start() {
         };
         Overwritten::new(1).was_stored(context, &version)
     };
-    assert_eq!([0, 1_000, 1_001].map(after), [None, None, Some(false)]);
+    assert_eq!([0, 25, 26].map(after), [None, None, Some(false)]);
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Oracle {
             && others.all(|(other, (_, kind))| *kind == Kind::Tombstone && other.stamp < future);
         let is_closed = self.marks.get(&id.0).is_some_and(|m| first.stamp <= m.0);
         let was_readable = self.readable.contains(&first) && !self.doubled.contains(&first);
-        if passes_deletes && was_readable && !is_closed && !self.unstored.contains(&op) {
+        if passes_deletes && was_readable && !is_closed && !self.unstored.contains(&first) {
             let why = format!("put {op} stored {first:?}, and then passed a delete as {head:?}");
             self.fail("resurrected", why);
         }
