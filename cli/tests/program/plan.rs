@@ -97,6 +97,13 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     let done = [("set", "done"), ("leave", "done")];
     assert_eq!(results(&made), done.map(|(a, b)| (json!(a), json!(b))));
     assert!(made["plan"]["moving"].as_u64().unwrap() >= 192, "{made}");
+    // At once, because the empty node leaves within seconds.
+    let again = dev
+        .run(&[&args[..], &["--json"]].concat())
+        .expect(0)
+        .object();
+    let already = [("set", "already"), ("leave", "already")];
+    assert_eq!(results(&again), already.map(|(a, b)| (json!(a), json!(b))));
     let leaves = dev.run(&["node", "leave", &gone]).expect(0);
     assert!(leaves.text().ends_with(" is leaving"), "{leaves:?}");
 
@@ -124,12 +131,6 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     let text = dev.run(&["cluster", "status"]).expect(0);
     assert!(text.text().contains("to move: "), "{text:?}");
 
-    let again = dev
-        .run(&[&args[..], &["--json"]].concat())
-        .expect(0)
-        .object();
-    let already = [("set", "already"), ("leave", "already")];
-    assert_eq!(results(&again), already.map(|(a, b)| (json!(a), json!(b))));
     let refused = dev
         .run(&["cluster", "apply", "--leave", "nowhere"])
         .expect(2);

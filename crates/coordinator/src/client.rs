@@ -55,6 +55,24 @@ pub struct Call<'a> {
 }
 
 impl Home {
+    /// The configured region, or else the only one that has the zone. Empty if there is none.
+    fn nearest_region<'a>(&'a self, view: &'a View) -> &'a str {
+        if !self.region.is_empty() || self.zone.is_empty() {
+            return &self.region;
+        }
+        let in_zone = view
+            .members
+            .iter()
+            .filter(|member| member.zone == self.zone);
+        let mut regions = in_zone.map(|member| member.region.as_str());
+        let first = regions.next().unwrap_or_default();
+        if regions.all(|other| other == first) {
+            first
+        } else {
+            ""
+        }
+    }
+
     /// Index of the region in a view's table.
     pub fn region_of(&self, view: &View) -> Option<usize> {
         let mut names = view.table.regions.iter().map(|table| &table.region);
@@ -245,9 +263,9 @@ impl Core {
     fn index(&mut self, view: Arc<View>) {
         let places = view.buckets.iter().enumerate();
         self.buckets = places.map(|(place, b)| (b.name.clone(), place)).collect();
-        let Home { zone, region } = &self.home;
+        let (zone, region) = (&self.home.zone, self.home.nearest_region(&view));
         let distance = |member: &annulet_protocol::view::Member| match () {
-            () if !region.is_empty() && member.region != *region => 2,
+            () if !region.is_empty() && member.region != region => 2,
             () if !zone.is_empty() && member.zone != *zone => 1,
             () => 0,
         };

@@ -107,7 +107,9 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
             bucket.delete(format!("k{number}")).await.unwrap();
         }
         let ttl = Ttl::After(Duration::from_secs(86_400));
-        if bucket.name() != "b-siblings" {
+        if bucket.name() == "b-siblings" {
+            bucket.put("k50", "sibling").await.unwrap();
+        } else {
             bucket.touch("k50", ttl).await.unwrap();
         }
     }

@@ -256,8 +256,12 @@ async fn expired_values_free_full_disks(nodes: usize, mode: Mode) {
             .put_with(format!("k{number}"), value(number), &expiring(ttl))
             .await
     };
-    put(0).await.unwrap();
-    assert!(pages.touch("k0", Ttl::Never).await.unwrap().is_some());
+    if mode == Mode::Siblings {
+        pages.put("k0", value(0)).await.unwrap();
+    } else {
+        put(0).await.unwrap();
+        assert!(pages.touch("k0", Ttl::Never).await.unwrap().is_some());
+    }
     let mut number = 1;
     while put(number).await.is_ok() {
         number += 1;
