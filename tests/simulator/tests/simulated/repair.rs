@@ -18,7 +18,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn replicas_converge_recover_and_purge() {
-    SEEDS.run_with_pins(&[670]);
+    SEEDS.run_with_pins(&[322, 670]);
 }
 
 #[test]

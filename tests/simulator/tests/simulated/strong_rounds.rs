@@ -78,11 +78,11 @@ mod faults {
         let missed: Vec<_> = [
             (Fault::PromisesIgnored, 386),
             (Fault::ReservationStretched, 15_644),
-            (Fault::ReservedEarly, 5_581),
-            (Fault::ConditionFirst, 7),
-            (Fault::ExpiryUnsettled, 1_053),
-            (Fault::ReadUnsettled, 5_400),
-            (Fault::OneAccepts, 10),
+            (Fault::ReservedEarly, 5_720),
+            (Fault::ConditionFirst, 11),
+            (Fault::ExpiryUnsettled, 8_145),
+            (Fault::ReadUnsettled, 8_022),
+            (Fault::OneAccepts, 17),
         ]
         .into_iter()
         .filter(|(fault, hint)| !is_detected(*hint, |setup| setup.client_fault = Some(*fault)))

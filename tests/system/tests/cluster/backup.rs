@@ -95,10 +95,8 @@ async fn long_tier_a_differential_backup_is_exact_beside_maintenance() {
     }
     cluster.run("bucket create cache --mode lww");
     put(&admin.bucket("cache"), 0..KEYS, &[7; 10_000]).await;
-    cluster.run(&format!(
-        "backup {}",
-        cluster.directory().join("full").display()
-    ));
+    let full = cluster.directory().join("full");
+    cluster.run(&format!("backup {}", full.display()));
 
     // Deletes, purging, `touch` and eviction.
     cluster.run("bucket set cache --max-bytes 2MiB --evict");

@@ -124,7 +124,7 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    assert_detected(672_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(928_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]

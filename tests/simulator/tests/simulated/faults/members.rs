@@ -21,7 +21,7 @@ fn empty_node_that_returns_under_its_old_id_is_detected() {
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
     assert_detected_with_members(
-        129_000_000_002_704,
+        131_000_000_002_704,
         Fault::Lists(ListsFault::OldReturns),
         LOST,
     );
@@ -39,7 +39,7 @@ fn closing_a_move_to_a_joining_node_early_is_detected() {
 #[test]
 fn removing_a_node_before_it_has_drained_is_detected() {
     assert_detected_with_members(
-        104_000_000_000_588,
+        121_000_000_000_588,
         Fault::Lists(ListsFault::GoneEarly),
         &["carried"],
     );

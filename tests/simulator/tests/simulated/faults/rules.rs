@@ -44,7 +44,7 @@ fn overwriting_a_newer_record_is_detected() {
 #[test]
 fn serving_requests_from_a_stale_epoch_is_detected() {
     assert_detected(
-        3_000_000_000_000,
+        4_000_000_000_000,
         Fault::Replica(Replica::Unfenced),
         &["probe", "lost", "monotonic"],
     );
@@ -78,7 +78,7 @@ fn acknowledging_a_hint_without_storing_it_is_detected() {
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     assert_detected(
-        84_000_000_000_429,
+        144_000_000_000_429,
         Fault::Replica(Replica::TouchRewinds),
         &oracles,
     );
@@ -128,12 +128,12 @@ fn stale_read_in_a_session_is_detected() {
 
 #[test]
 fn scan_that_ignores_its_session_is_detected() {
-    assert_detected(3_000_000_000_007, Fault::ScanAlone, &["session"]);
+    assert_detected(10_000_000_000_007, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
 fn reusing_an_actor_id_after_a_restart_is_detected() {
-    assert_detected(2_000_000_001_049, Fault::IncarnationKept, &["dropped"]);
+    assert_detected(7_000_000_001_049, Fault::IncarnationKept, &["dropped"]);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn joint_read_of_only_the_new_replicas_is_detected() {
 fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
     assert_detected(
-        13_000_000_001_481,
+        14_000_000_001_481,
         Fault::Client(Client::NewcomerAlone),
         &oracles,
     );
@@ -279,7 +279,7 @@ fn write_falsely_reported_as_not_applied_is_detected() {
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
     assert_detected(
-        58_000_000_002_827,
+        113_000_000_002_827,
         Fault::Client(Client::ChecksumIgnored),
         &["phantom"],
     );
@@ -363,7 +363,7 @@ fn checking_the_condition_before_the_op_id_is_detected() {
 #[test]
 fn reporting_an_uncommitted_expiry_is_detected() {
     assert_detected(
-        3_000_000_000_021,
+        7_000_000_000_021,
         Fault::Client(Client::ExpiryUnsettled),
         &["expired"],
     );
@@ -372,7 +372,7 @@ fn reporting_an_uncommitted_expiry_is_detected() {
 #[test]
 fn strong_read_of_uncommitted_state_is_detected() {
     assert_detected(
-        1_000_000_000_046,
+        2_000_000_000_046,
         Fault::Client(Client::ReadUnsettled),
         STRONG,
     );
@@ -381,7 +381,7 @@ fn strong_read_of_uncommitted_state_is_detected() {
 #[test]
 fn committing_a_round_on_one_acceptance_is_detected() {
     assert_detected(
-        18_000_000_000_004,
+        25_000_000_000_004,
         Fault::Client(Client::OneAccepts),
         STRONG,
     );
