@@ -4,24 +4,16 @@ import json
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
 
 import pytest
 
 from clocks import Clock, compile_shim
-from harness import COMPAT, NODES, Cluster, lay_out
+from harness import COMPAT
 from stored import connect
 from test_access import issue
+from test_hot_keys import started
 
 pytestmark = pytest.mark.long
-
-
-@contextmanager
-def started(build, root):
-    lay_out(build, root / "cluster", partitions=8)
-    with Cluster(build, root / "cluster") as cluster:
-        cluster.start(*NODES)
-        yield cluster
 
 
 def late(build, cluster, reaction, held, reader=None):

@@ -30,7 +30,7 @@ fn a_replica_knows_its_newest_replaced_versions_and_doubts_older_ones() {
 }
 
 #[test]
-fn a_replica_doubts_what_it_may_have_stored_before_its_start() {
+fn a_version_from_before_the_start_is_reported_as_unknown() {
     let rig = Rig::new();
     let version = version(&put(GROUP, "k", NOW_MS, None));
     let after = |ago_ms| {
