@@ -371,7 +371,9 @@ impl Replicas {
             replica.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
             replica.refused = Scope::of_failure(failure);
         }
-        if !self.is_refusal_the_cause() {
+        let is_silent = !matches!(failure, SendFailure::Rejected(..));
+        let keeps_error = self.is_refusal_the_cause() || is_silent && self.reason().is_some();
+        if !keeps_error {
             self.error = Some(failure_error(node, failure));
         }
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
@@ -422,7 +424,9 @@ impl Replicas {
         if self.is_over_quota() || self.full.is_some() || has_reason && !self.any_in_flight() {
             return self.failure(what);
         }
-        let why = format!("{what} before the deadline{}", self.recovery());
+        let reason = self.reason().map(|error| format!(": {}", error.message()));
+        let reason = reason.unwrap_or_default();
+        let why = format!("{what} before the deadline{reason}{}", self.recovery());
         Error::new(ErrorKind::Timeout, why)
     }
 

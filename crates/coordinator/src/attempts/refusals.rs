@@ -5,7 +5,7 @@
 
 use super::{Replica, ReplicaState, Replicas};
 use crate::client::Core;
-use crate::{ErrorKind, SendFailure};
+use crate::{Error, ErrorKind, SendFailure};
 use annulet_protocol::message::RefusalKind;
 
 /// How long a refused operation waits for a replica that is known to be down. A failed connection
@@ -89,6 +89,16 @@ impl Replicas {
     /// Whether the refusals explain a failure better than the unreachable replicas do.
     pub(super) fn is_refusal_the_cause(&self) -> bool {
         self.is_refused_without(|replica| replica.is_unreachable)
+    }
+
+    /// Why a reachable replica is unavailable, which says more than the silence of the others.
+    pub(super) fn reason(&self) -> Option<&Error> {
+        let refuses = |replica: &Replica| {
+            let is_reachable = !replica.is_unreachable && !replica.is_recovering;
+            replica.absent && is_reachable && replica.state != ReplicaState::Done
+        };
+        let error = self.error.as_ref()?;
+        (error.kind() == ErrorKind::Unavailable && self.list.iter().any(refuses)).then_some(error)
     }
 
     /// Stops retrying the replicas that are down, if all others have refused.

@@ -12,7 +12,7 @@ use crate::{Coordinator, Error, ErrorKind, Outcome, Reason, Response, SendFailur
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Answer, RefusalKind, Written};
+use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::record::Origin;
 use annulet_protocol::register::{Change, Condition};
 use annulet_protocol::siblings::Write;
@@ -245,5 +245,33 @@ fn a_full_disk_is_named_even_if_another_replica_is_down() {
         }
         let error = rig.done.and_then(Result::err).expect("a failure");
         assert_eq!(error.reason(), Some(Reason::NodeFull), "{error}");
+    }
+}
+
+#[test]
+fn the_reason_of_the_only_reachable_replica_is_reported_whichever_fails_last() {
+    for reachable in 1..=3 {
+        for is_silent in [false, true] {
+            let mut core = core();
+            let ctx = begin(&mut core, Side::Read, Level::One);
+            let mut rig = Rig::new(core, ReadOperation::new(ctx, false).expect("a valid read"));
+            let mut answered = 0;
+            while rig.done.is_none() {
+                let Some(send) = rig.sent.get(answered) else {
+                    rig.pass(1);
+                    continue;
+                };
+                answered += 1;
+                let (node, attempt) = (send.node.0, send.attempt);
+                if node == reachable {
+                    let refusal = Refusal::new(RefusalKind::Behind, "the reason");
+                    rig.respond_to(node, attempt, 1, Ok(Answer::Refused(refusal)));
+                } else if !is_silent {
+                    rig.respond_to(node, attempt, 1, Err(not_sent()));
+                }
+            }
+            let error = rig.done.and_then(Result::err).expect("a failure");
+            assert!(error.message().contains("the reason"), "{error}");
+        }
     }
 }
