@@ -9,6 +9,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::record::Head;
+use annulet_protocol::view::BucketId;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use std::collections::VecDeque;
@@ -243,8 +244,8 @@ pub struct Scan {
     /// The page that is being filled. It is stored here, so that cancelling a call loses nothing.
     page: Vec<ScanEntry>,
     page_bytes: usize,
-    /// The hash seed by which `position` is ordered, once a part has been read.
-    seed: Option<u64>,
+    /// The bucket that `position` is in, once a part has been read.
+    bucket_id: Option<BucketId>,
     /// See [`Scan::with_expired`].
     lists_expired: bool,
 }
@@ -295,7 +296,7 @@ impl Scan {
             part: Part::default(),
             page: Vec::new(),
             page_bytes: 0,
-            seed: None,
+            bucket_id: None,
             lists_expired: false,
         })
     }
@@ -481,9 +482,11 @@ impl Scan {
         let done = done
             .unwrap_or_else(lost)
             .inspect_err(|_| self.ahead.clear())?;
-        let seed = self.bucket.view().seed;
-        if *self.seed.get_or_insert(seed) != seed {
-            let why = "the cluster was founded again during the scan: start a new scan";
+        let id = self.bucket.id();
+        self.bucket_id = self.bucket_id.or(id);
+        if self.bucket_id != id {
+            let why = "the bucket was deleted or its cluster was founded again during the scan: \
+                       start a new scan";
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         let after = std::mem::replace(&mut self.position, done.cursor.clone());

@@ -4,6 +4,7 @@
 use crate::admin::changes::make;
 use crate::client::Client;
 use crate::net::host::Host;
+use crate::net::views;
 use crate::system;
 use annulet_coordinator::Result;
 use annulet_protocol::codec;
@@ -11,7 +12,6 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
-use annulet_protocol::message::Request;
 use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::Member;
 use bytes::Bytes;
@@ -211,17 +211,7 @@ impl Client {
         let Some(member) = member.filter(|_| status.is_success()) else {
             return Some(status.is_success());
         };
-        // Even the reply to an empty request names its node.
-        let empty = codec::encode(&Request {
-            cluster: view.cluster,
-            epoch: 0,
-            budget_ms: 1_000,
-            operations: Vec::new(),
-            bulk: false,
-            to: Some(member.id),
-        });
-        let body = connection.post("/v1/ops", empty.into()).await.ok()?;
-        let is_expected = codec::decode_reply(&body).ok()?.node == member.id;
+        let is_expected = views::identify(&mut connection, view.cluster).await? == member.id;
         if !is_expected {
             self.shared().hear_stranger(asked_ms);
         }

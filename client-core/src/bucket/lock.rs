@@ -105,6 +105,7 @@ impl Bucket {
             bucket: self.clone(),
             key,
             rules: lease::claim::Claim::new(&start, ttl_ms),
+            written_in: Default::default(),
         };
         let (handle, lease) = Handle::acquire(claim, position, deadline_ms).await?;
         let token = lease.token();

@@ -7,7 +7,7 @@ use crate::driver::pacer::Pacer;
 use crate::net::host::Host;
 use annulet_coordinator::policy::admission::Class;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::view::View;
+use annulet_protocol::view::{BucketId, View};
 use annulet_ring::quorum::Side;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +48,11 @@ impl Bucket {
         }
     }
 
+    /// The identity of the bucket that now has this handle's name.
+    pub(crate) fn id(&self) -> Option<BucketId> {
+        self.view().bucket_id(&self.name)
+    }
+
     pub(super) fn attempt(&self, side: Side, timeout: Option<Duration>) -> Attempt {
         let shared = self.client.shared();
         let is_paced_read = side == Side::Read && self.is_paced(timeout);
@@ -80,11 +85,8 @@ impl Bucket {
             ErrorKind::InvalidInput => {
                 // A write to a bucket that has been replaced has no effect left.
                 let is_newer = shared.has_newer_view(&attempt.view, attempt.began_us, limit);
-                let number = |view: &View| Some((view.seed, view.bucket_named(&self.name)?.number));
-                let is_replaced = || number(&shared.view()) != number(&attempt.view);
-                is_newer.await
-                    && number(&shared.view()).is_some()
-                    && (was_not_applied || is_replaced())
+                let is_replaced = || self.id() != attempt.view.bucket_id(&self.name);
+                is_newer.await && self.id().is_some() && (was_not_applied || is_replaced())
             }
             // An open breaker looks for a newer view in the background.
             ErrorKind::Unavailable if self.client.breaker().is_some_and(|b| b.is_open()) => false,

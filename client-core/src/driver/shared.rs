@@ -69,6 +69,7 @@ pub(crate) struct Shared {
     pub(super) breaker: OnceLock<Mutex<Breaker>>,
     pub(crate) core: Mutex<Core>,
     view: ArcSwap<View>,
+    pub(crate) view_installed: tokio::sync::Notify,
     /// Held while a view is fetched, so that concurrent callers share one fetch.
     refreshing: tokio::sync::Mutex<()>,
     /// The nodes that last reported a newer epoch. They are asked first, as others may lag.
@@ -170,6 +171,7 @@ impl Shared {
             breaker: OnceLock::new(),
             core: Mutex::new(parts.core),
             view: ArcSwap::new(view),
+            view_installed: tokio::sync::Notify::new(),
             refreshing: tokio::sync::Mutex::default(),
             ahead: Mutex::default(),
             seeds: parts.seeds,

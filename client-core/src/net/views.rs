@@ -1,13 +1,15 @@
 //! Fetches the view from any node. A client that has a view asks for the epochs after it, and
 //! falls back to fetching the whole view.
 
-use super::connection::Frames;
+use super::connection::{Connection, Frames};
 use super::dialer::Dialer;
 use super::transport::Transport;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::codec;
+use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::message::Request;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata;
@@ -260,6 +262,20 @@ async fn ask(
     Ok(fetched(view, time))
 }
 
+/// The node at the other end. Even the reply to an empty request names it.
+pub(crate) async fn identify(connection: &mut Connection, cluster: ClusterId) -> Option<NodeId> {
+    let empty = codec::encode(&Request {
+        cluster,
+        epoch: 0,
+        budget_ms: 1_000,
+        operations: Vec::new(),
+        bulk: false,
+        to: None,
+    });
+    let body = connection.post("/v1/ops", empty.into()).await.ok()?;
+    Some(codec::decode_reply(&body).ok()?.node)
+}
+
 fn failed(address: &str, failure: SendFailure) -> Error {
     match failure {
         SendFailure::NotSent(why) => Error::new(ErrorKind::Unavailable, why),
@@ -328,7 +344,6 @@ pub(crate) fn some_of(members: &[Member], seed: u64) -> impl Iterator<Item = Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::connection::Connection;
     use crate::testing::{dialer, listen};
     use bytes::Bytes;
     use http::Response;

@@ -20,6 +20,20 @@ use std::collections::BTreeSet;
 
 pub use members::Members;
 
+/// Tells a bucket from an earlier one of its name, also of a cluster that was founded again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BucketId {
+    seed: u64,
+    number: u32,
+}
+
+impl BucketId {
+    /// As [`View::hash`].
+    pub fn hash(self, key: &[u8]) -> KeyHash {
+        KeyHash::of(self.seed, self.number, key)
+    }
+}
+
 named! {
     /// The stage of a node's life cycle.
     pub enum MemberState {
@@ -132,6 +146,12 @@ impl View {
     /// The bucket with this name.
     pub fn bucket_named(&self, name: &str) -> Option<&Bucket> {
         self.buckets.iter().find(|bucket| bucket.name == name)
+    }
+
+    /// The identity of the bucket with this name.
+    pub fn bucket_id(&self, name: &str) -> Option<BucketId> {
+        let (seed, number) = (self.seed, self.bucket_named(name)?.number);
+        Some(BucketId { seed, number })
     }
 
     /// The bucket with this number.

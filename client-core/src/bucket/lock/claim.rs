@@ -12,14 +12,18 @@ use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
+use annulet_protocol::view::BucketId;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// One call's claim on a lock's key.
 pub(super) struct Claim {
     pub(super) bucket: Bucket,
     pub(super) key: Bytes,
     pub(super) rules: claim::Claim,
+    /// The bucket of the latest write, since a call can outlast the one in which it began.
+    pub(super) written_in: Mutex<Option<BucketId>>,
 }
 
 impl Claim {
@@ -33,6 +37,7 @@ impl Claim {
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
             let deadline_ms = start.deadline_ms;
             let hash = start.hash;
+            *self.written_in() = start.view.bucket_id(&bucket.name);
             let clocks = self.clocks();
             let operation = self.rules.write(start, condition, clocks)?;
             let done = bucket.drive(operation, deadline_ms).await?;
@@ -72,6 +77,12 @@ impl Claim {
         let timeout = Some(bucket.client.shared().config.timeout);
         let done = bucket.counted_read(bucket.retrying(Side::Read, timeout, attempt).await)?;
         Ok(self.rules.holder(done, self.clocks()))
+    }
+
+    pub(super) fn written_in(&self) -> MutexGuard<'_, Option<BucketId>> {
+        self.written_in
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The lease's clock is read first, so that a pause here can only shorten the lease.

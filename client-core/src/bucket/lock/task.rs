@@ -14,9 +14,13 @@ use annulet_coordinator::strong::lease::release::{self, Release};
 use annulet_coordinator::strong::lease::renew::{self, Renewal};
 use annulet_coordinator::{Error, Outcome};
 use annulet_protocol::register::Condition;
+use annulet_protocol::view::BucketId;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tracing::{Instrument, Span};
+
+/// How often a holder checks that its bucket still exists. A long TTL has few renewals.
+const CHECK_EVERY_US: u64 = 10_000_000;
 
 /// The caller's side of a task. Dropping it stops the task.
 #[derive(Debug)]
@@ -36,6 +40,8 @@ struct Control {
 #[derive(Debug, Default)]
 struct Status {
     lease: Lease,
+    /// The bucket in which the lock was granted.
+    bucket: Option<BucketId>,
     /// The result of the latest attempt to release the lock. It is final once the task has exited.
     released: Option<Result<()>>,
 }
@@ -76,8 +82,10 @@ impl Handle {
     }
 
     pub(super) fn is_held(&self) -> bool {
-        let lease = self.status.borrow().lease;
-        !self.control.borrow().is_stopped && lease.is_held(self.bucket.lease_ms())
+        let Status { lease, bucket, .. } = *self.status.borrow();
+        !self.control.borrow().is_stopped
+            && lease.is_held(self.bucket.lease_ms())
+            && bucket == self.bucket.id()
     }
 
     /// Starts the release, or ends the backoff of one that has failed.
@@ -130,6 +138,8 @@ impl Task {
         let acquired = acquired.instrument(span).await;
         // A caller that no longer receives the reply has stopped the task.
         if let Ok(lease) = acquired {
+            let bucket = *self.claim.written_in();
+            self.status.send_modify(|status| status.bucket = bucket);
             self.set_lease(lease);
             self.position.grant();
             let _ = reply.send(acquired);
@@ -184,14 +194,15 @@ impl Task {
     /// Keeps the lock until the caller stops the task. A claim that can no longer be renewed is not
     /// deleted before then, because the caller may still be working under it.
     async fn hold(&mut self) {
-        tokio::select! {
+        let (bucket, id) = (self.claim.bucket.clone(), self.status.borrow().bucket);
+        let why = tokio::select! {
             biased;
             () = self.stopped() => return,
-            () = self.renew() => {}
-        }
-        let bucket = &self.claim.bucket;
+            () = replaced(&bucket, id) => "its bucket was deleted or its cluster was founded again",
+            () = self.renew() => "it was not renewed",
+        };
         if !bucket.client.shared().is_closed() {
-            tracing::warn!(bucket = %bucket.name, "a lock was lost, because it was not renewed");
+            tracing::warn!(bucket = %bucket.name, "a lock was lost, because {why}");
         }
         self.status.send_modify(|status| status.lease.until_ms = 0);
         self.position.leave();
@@ -288,6 +299,26 @@ impl Drop for Task {
             is_stopped: true,
             pending: None,
         });
+    }
+}
+
+/// Completes once the bucket of this name is no longer `id`. A client's locks share their checks.
+async fn replaced(bucket: &Bucket, id: Option<BucketId>) {
+    let (shared, interval) = (
+        bucket.client.shared(),
+        Duration::from_micros(CHECK_EVERY_US),
+    );
+    loop {
+        let installed = shared.view_installed.notified();
+        if bucket.id() != id {
+            return;
+        }
+        let since_us = shared.clock.mono_us();
+        if tokio::time::timeout(interval, installed).await.is_err() && !shared.is_closed() {
+            shared
+                .has_newer_view(&shared.view(), since_us, interval)
+                .await;
+        }
     }
 }
 

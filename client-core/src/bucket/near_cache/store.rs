@@ -8,7 +8,7 @@ use crate::options::{Context, Entry, ReadOptions};
 use annulet_coordinator::Result;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;
-use annulet_protocol::view::View;
+use annulet_protocol::view::{BucketId, View};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use quick_cache::Weighter;
@@ -32,7 +32,7 @@ pub(super) struct Store {
     /// The results of the reads up to this one are no longer hits.
     outdated_id: u64,
     /// The last view seen and the bucket's number in it, if it has the bucket.
-    bucket: Option<(Arc<View>, u32)>,
+    bucket: Option<(Arc<View>, BucketId)>,
 }
 
 struct Cached {
@@ -139,12 +139,11 @@ impl Store {
         for hash in hashes {
             self.entries.remove(hash);
         }
-        if let Some((view, number)) = &self.bucket
+        if let Some((_, id)) = &self.bucket
             && !self.reads.is_empty()
         {
             let changed: HashSet<_> = hashes.iter().collect();
-            self.reads
-                .retain(|key, _| !changed.contains(&view.hash(*number, key)));
+            self.reads.retain(|key, _| !changed.contains(&id.hash(key)));
         }
     }
 
@@ -160,11 +159,11 @@ impl Store {
         if known.is_some_and(|(known, _)| Arc::ptr_eq(known, &view)) {
             return;
         }
-        let number = view.bucket_named(name).map(|bucket| bucket.number);
-        if known.is_some_and(|(old, known)| Some(*known) != number || old.seed != view.seed) {
+        let id = view.bucket_id(name);
+        if known.is_some_and(|(_, known)| Some(*known) != id) {
             self.invalidate_prefix(b"");
         }
-        self.bucket = number.map(|number| (view, number));
+        self.bucket = id.map(|id| (view, id));
     }
 
     fn entry(&self, key: &[u8]) -> Option<&Cached> {
@@ -173,8 +172,7 @@ impl Store {
     }
 
     fn hash(&self, key: &[u8]) -> Option<KeyHash> {
-        let (view, number) = self.bucket.as_ref()?;
-        Some(view.hash(*number, key))
+        self.bucket.as_ref().map(|(_, id)| id.hash(key))
     }
 
     fn take(&mut self, key: &[u8], id: u64) -> Option<InFlight> {

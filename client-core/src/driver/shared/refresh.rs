@@ -279,13 +279,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Brings the connections and watches up to a view that was just installed.
+    /// Brings the connections, watches and locks up to a view that was just installed.
     pub(super) fn announce_view(&self) {
         let view = self.view();
         add(&self.counters.views, 1);
         self.runtime.spawn(self.dialer.warm(&view));
         self.pool.keep_members(&view);
         self.watches.wake();
+        self.view_installed.notify_waiters();
     }
 
     /// The addresses that the client's files have gained since it read them.

@@ -85,11 +85,7 @@ async fn nothing_that_a_client_knew_of_the_old_cluster_is_served() {
     assert!(cached.get("k0").await.unwrap().is_some());
     let watch = client.bucket("default").watch("k0");
     assert!(matches!(watch.next().await, Some(Ok(WatchEvent::Value(_)))));
-    let lock = client
-        .bucket("locks")
-        .lock("job", 3 * TIMEOUT / 10)
-        .await
-        .unwrap();
+    let lock = client.bucket("locks").lock("job", HOUR).await.unwrap();
     let options = ScanOptions {
         page_entries: 1,
         ..ScanOptions::default()
@@ -110,7 +106,7 @@ async fn nothing_that_a_client_knew_of_the_old_cluster_is_served() {
     assert_eq!(session.get("k0").await.unwrap(), None);
     let mut empty = session.scan(ScanOptions::default()).unwrap();
     assert!(empty.next_page().await.unwrap().is_none());
-    until("the lock is lost", async || !lock.is_held()).await;
+    assert!(!lock.is_held());
     let error = loop {
         match scan.next_page().await {
             Ok(page) => assert!(page.is_some(), "the scan ended as if it were complete"),
@@ -151,4 +147,40 @@ async fn a_stray_node_wins_no_client_even_during_an_outage() {
         async || matches!(bucket.get("k").await, Ok(Some(entry)) if entry.value == "old"),
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_a_stray_node_moves_to_the_cluster_at_most_of_its_seeds() {
+    let mut cluster = old_cluster(1).await;
+    let real = cluster.client().await;
+    real.bucket("default").put("k", "real").await.unwrap();
+    ALL.into_iter().for_each(|node| cluster.kill(node));
+    cluster.found_again(&[0]).await;
+    let client = cluster.client().await;
+    assert_eq!(client.view().members.len(), 1);
+
+    cluster.kill(0);
+    cluster.restart(1).await;
+    cluster.restart(2).await;
+    let bucket = client.bucket("default");
+    until(
+        "the client reads from the real cluster",
+        async || matches!(bucket.get("k").await, Ok(Some(entry)) if entry.value == "real"),
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_holder_loses_its_lock_when_the_bucket_is_created_again() {
+    let cluster = Cluster::bootstrap().await;
+    cluster.run("bucket create locks --mode strong");
+    let locks = cluster.client().await.bucket("locks");
+    let lock = locks.lock("job", HOUR).await.unwrap();
+    cluster.run("bucket delete locks --yes");
+    cluster.run("bucket create locks --mode strong");
+    until("the lock is lost", async || !lock.is_held()).await;
+    let second = locks.lock("job", HOUR).await.unwrap();
+    let error = lock.release().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Conflict, "{error}");
+    assert!(second.is_held() && locks.exists("job").await.unwrap());
 }
