@@ -47,7 +47,7 @@ use crate::scheduling::run_soon;
 use crate::storage::Engine;
 use crate::storage::read_ahead::ReadAheads;
 use annulet_protocol::bucket::Durability;
-use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
+use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind, WasStored};
 use annulet_protocol::record::Version;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::siblings::message::Replicated;
@@ -472,7 +472,7 @@ impl Pipeline {
     }
 
     /// See [`Overwritten::was_stored`].
-    pub(crate) fn was_stored(&self, version: &Version) -> Option<bool> {
+    pub(crate) fn was_stored(&self, version: &Version) -> WasStored {
         let at = self.shared.snapshot();
         self.shared
             .overwritten

@@ -37,7 +37,7 @@ use super::{Attempt, Coordinator, Effect, Effects, Response};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Answer, Operation, Read};
+use annulet_protocol::message::{Answer, Operation, Read, WasStored};
 use annulet_protocol::record::Head;
 use annulet_protocol::session::Known;
 use annulet_protocol::view::View;
@@ -181,7 +181,7 @@ impl<S: Replies> Reading<S> {
         match (self.phase, answer) {
             (Phase::Repair, Answer::Written(written)) => {
                 match (&mut self.repair, written.was_stored) {
-                    (Some(repair), Some(false)) => repair.is_overtaken = true,
+                    (Some(repair), Some(WasStored::No)) => repair.is_overtaken = true,
                     (Some(repair), _) => repair.holders.push(node),
                     (None, _) => {}
                 }

@@ -391,13 +391,25 @@ pub struct Written {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<Version>,
     /// With `superseded`: whether the replica had stored the write's version before the newer one.
-    /// `None`: it does not know, as nodes before 0.8.0 never do.
+    /// Nodes before 0.8.0 do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub was_stored: Option<bool>,
+    pub was_stored: Option<WasStored>,
+}
+
+/// Whether a replica has ever stored a version that is below the one that it stores now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WasStored {
+    /// It has.
+    Yes,
+    /// It has not, and never will.
+    No,
+    /// It may have forgotten.
+    Unsure,
 }
 
 impl Written {
-    /// The answer of a replica that does not know whether it has ever stored the write.
+    /// The answer of a replica that does not say whether it has ever stored the write.
     pub const fn new(superseded: Option<Version>) -> Self {
         Self {
             superseded,

@@ -39,6 +39,6 @@ pub(super) async fn run(
     let replaced = pull.version.filter(|read| newest > Some(*read));
     Ok(Answer::Written(Written {
         superseded: replaced.and(newest),
-        was_stored: replaced.and_then(|read| state.pipeline.was_stored(&read)),
+        was_stored: replaced.map(|read| state.pipeline.was_stored(&read)),
     }))
 }

@@ -504,7 +504,8 @@ fn new_view_with_the_same_replicas_does_not_restart_a_read() {
 
 #[test]
 fn a_read_starts_again_if_a_replica_has_passed_its_record_without_storing_it() {
-    for (was_stored, returned) in [(Some(true), 9), (None, 9), (Some(false), 12)] {
+    use annulet_protocol::message::WasStored::{No, Unsure, Yes};
+    for (was_stored, returned) in [(Some(Yes), 9), (Some(Unsure), 9), (None, 9), (Some(No), 12)] {
         let mut rig = get(Level::Quorum);
         let nodes = asked(&rig);
         rig.answer(nodes[0].0, found(9));

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::bounded;
 use crate::limits::OPERATIONS_MAX;
-use crate::message::{Answer, Refusal, Source, Write, Written};
+use crate::message::{Answer, Refusal, Source, WasStored, Write, Written};
 use crate::record::{Head, Record};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -129,11 +129,11 @@ pub struct WrittenMany {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub refusals: Vec<Refusal>,
-    /// [`Written::was_stored`] of each superseded write, unless none is known. Clients before 0.8.0
+    /// [`Written::was_stored`] of each superseded write, unless none has one. Clients before 0.8.0
     /// ignore this field, but could not decode another tag.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
-    pub were_stored: Vec<Option<bool>>,
+    pub were_stored: Vec<Option<WasStored>>,
 }
 
 impl WrittenMany {
@@ -219,7 +219,8 @@ mod tests {
 
     fn answers() -> impl Strategy<Value = Vec<Answer>> {
         let version = records().prop_map(|record| record.head.version);
-        let superseded = (version, any::<Option<bool>>()).prop_map(|(version, was_stored)| {
+        let stored = prop::sample::select(&[WasStored::Yes, WasStored::No, WasStored::Unsure][..]);
+        let superseded = (version, prop::option::of(stored)).prop_map(|(version, was_stored)| {
             let superseded = Some(version);
             Written {
                 superseded,

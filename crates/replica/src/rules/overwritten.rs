@@ -8,7 +8,7 @@
 
 use super::{Decided, RequestContext};
 use annulet_protocol::limits::SKEW_MS_MAX;
-use annulet_protocol::message::Answer;
+use annulet_protocol::message::{Answer, WasStored};
 use annulet_protocol::record::Version;
 use annulet_protocol::time::client::CLOSE_MS;
 use annulet_protocol::timestamp::Stamp;
@@ -39,17 +39,20 @@ impl Overwritten {
     }
 
     /// Whether the node has ever stored this version, which is below the one that it stores now.
-    /// `None`: it may have forgotten.
-    pub fn was_stored(&self, context: RequestContext<'_>, version: &Version) -> Option<bool> {
+    pub fn was_stored(&self, context: RequestContext<'_>, version: &Version) -> WasStored {
         let sets = self.lock();
         let set = &sets[version.checksum as usize % sets.len()];
         if set.contains(&(version.stamp, version.checksum)) {
-            return Some(true);
+            return WasStored::Yes;
         }
         // A clock that is further ahead can make this wrong, but a false denial loses no write.
         let is_since_start = version.stamp.millis() > context.started_ms + CLOSE_MS;
         let is_complete = set.iter().any(|(stamp, _)| *stamp < version.stamp);
-        (is_since_start && is_complete).then_some(false)
+        if is_since_start && is_complete {
+            WasStored::No
+        } else {
+            WasStored::Unsure
+        }
     }
 
     fn record(&self, context: RequestContext<'_>, replaced: &[Version]) {
@@ -86,7 +89,7 @@ impl Decided {
         overwritten.record(context, &self.overwrites.replaced);
         for (at, version) in &self.overwrites.superseded {
             if let Answer::Written(written) = &mut self.answers[*at] {
-                written.was_stored = overwritten.was_stored(context, version);
+                written.was_stored = Some(overwritten.was_stored(context, version));
             }
         }
     }

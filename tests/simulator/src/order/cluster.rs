@@ -4,7 +4,7 @@ use super::Fault;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
-use annulet_protocol::message::{Answer, Operation, Source};
+use annulet_protocol::message::{Answer, Operation, Source, WasStored};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -135,10 +135,11 @@ impl Cluster {
         };
         if let Answer::Written(written) = &mut answer {
             written.was_stored = written.was_stored.map(|truth| match self.fault {
-                Some(Fault::ReplacedForgotten) => false,
-                Some(Fault::UnstoredSucceeds) => truth || !is_repair,
-                Some(Fault::UnstoredReturned) => truth || is_repair,
-                None => truth,
+                _ if truth == WasStored::Unsure => truth,
+                Some(Fault::ReplacedForgotten) => WasStored::No,
+                Some(Fault::UnstoredSucceeds) if !is_repair => WasStored::Yes,
+                Some(Fault::UnstoredReturned) if is_repair => WasStored::Yes,
+                _ => truth,
             });
         }
         answer

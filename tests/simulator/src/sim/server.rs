@@ -17,7 +17,7 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{
     Answer, Failure, FailureKind, Load, Operation, Read, Refusal, RefusalKind, Reply, Request,
-    Source,
+    Source, WasStored,
 };
 use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::record::Head;
@@ -575,7 +575,7 @@ impl World {
                 self.oracle
                     .fail("full", format!("node {server} accepted {write:?}"));
             }
-            if written.was_stored == Some(false) {
+            if written.was_stored == Some(WasStored::No) {
                 self.oracle.unstored.insert(write.record.head.version);
             }
             let is_readable = written.superseded.is_none();

@@ -18,7 +18,7 @@ use crate::policy::peers::UNRESPONSIVE_US;
 use crate::time::own_writes::Successor;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::Written;
+use annulet_protocol::message::{WasStored, Written};
 use annulet_protocol::record::Version;
 use annulet_ring::quorum::{Quorum, Side};
 
@@ -81,6 +81,14 @@ impl WriteOperation {
         own_writes.successor(self.ctx.hash, self.ctx.op.sequence)
     }
 
+    /// Whether the level promises an order, and a replica may have forgotten the write.
+    pub(super) fn is_order_in_doubt(&self, core: &Core) -> bool {
+        let mut answers = self.order.superseded.iter().map(|(_, one)| one.was_stored);
+        answers.any(|answer| answer == Some(WasStored::Unsure))
+            && !core.clock.yields_within_skew
+            && self.majority().is_some()
+    }
+
     fn judge(&self, core: &Core, now: Now, winner: Version, since_ms: u64) -> Verdict {
         let Some(majority) = self.majority().filter(|_| !core.clock.yields_within_skew) else {
             return Verdict::Unknown;
@@ -93,10 +101,10 @@ impl WriteOperation {
         };
         let was_stored = |node| match reply(node) {
             Some(written) => written.was_stored,
-            None => self.taken.contains(&node).then_some(true),
+            None => self.taken.contains(&node).then_some(WasStored::Yes),
         };
         let is_ahead = self.is_ahead(core, now, winner.stamp);
-        if majority.is_met(|node| was_stored(node) == Some(true)) {
+        if majority.is_met(|node| was_stored(node) == Some(WasStored::Yes)) {
             // A version from the future would hide the write, even from a single replica.
             return if is_ahead {
                 Verdict::Unknown
@@ -104,8 +112,10 @@ impl WriteOperation {
                 Verdict::Succeed
             };
         }
-        let may_be_stored = majority.is_possible(|node| was_stored(node) == Some(false));
-        if may_be_stored && replies().any(|(_, written)| written.was_stored.is_none()) {
+        let may_be_stored = majority.is_possible(|node| was_stored(node) == Some(WasStored::No));
+        let is_unknown =
+            |written: &Written| matches!(written.was_stored, None | Some(WasStored::Unsure));
+        if may_be_stored && replies().any(|(_, written)| is_unknown(written)) {
             return Verdict::Unknown;
         }
         // A delayed write need not undo the writes that were clearly made during the delay.
@@ -120,7 +130,8 @@ impl WriteOperation {
             let until_ms = since_ms + self.patience_ms(core, now, node, since_ms)?;
             (now.mono_ms < until_ms).then_some(until_ms)
         };
-        let may_decide = |node| was_stored(node) == Some(true) || until_ms(node).is_some();
+        let may_decide =
+            |node| was_stored(node) == Some(WasStored::Yes) || until_ms(node).is_some();
         match self.replicas.nodes().filter_map(until_ms).min() {
             Some(until_ms) if majority.is_met(may_decide) => Verdict::Wait(until_ms),
             _ => Verdict::Restamp,

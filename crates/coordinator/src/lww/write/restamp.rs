@@ -8,7 +8,9 @@
 //! passes it only if no node has stored the put. Replies do not say whether the higher version is a
 //! tombstone, so the put may have to read its header.
 //!
-//! A put that cannot pass a tombstone from the future fails, because that may be an old delete.
+//! A put that cannot pass a tombstone fails, because that may be an earlier delete. It yields
+//! instead if the tombstone is not from the future and the nodes are older than 0.8.0, where every
+//! race would otherwise fail.
 
 use super::{Change, Fallbacks, Order, WriteDone, WriteOperation};
 use crate::attempts::ReplicaState;
@@ -141,10 +143,14 @@ impl WriteOperation {
             if is_in_time && self.replicas.outstanding().all(is_prompt) && self.may_be_unread() {
                 return true;
             }
-            if !self.is_ahead(core, now, winner.stamp) {
+            if self.is_ahead(core, now, winner.stamp) {
+                FROM_THE_FUTURE
+            } else if self.is_order_in_doubt(core) {
+                "the key was deleted at about the same time, and a replica cannot tell whether that \
+                 was before this put: retry the write"
+            } else {
                 return false;
             }
-            FROM_THE_FUTURE
         } else if is_in_time && !lookup.unanswered.is_empty() {
             return true;
         } else {

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::rules::overwritten::Overwritten;
+use annulet_protocol::message::WasStored::{self, No, Unsure, Yes};
 
 /// What the replica tells a write with this timestamp.
-fn was_stored(rig: &Rig, table: &Overwritten, stamp_ms: u64) -> Option<bool> {
+fn was_stored(rig: &Rig, table: &Overwritten, stamp_ms: u64) -> Option<WasStored> {
     let write = Mutation::Write(put(GROUP, "k", stamp_ms, Some("v".into())));
     let decided = rig
         .replica
@@ -25,8 +26,7 @@ fn a_replica_knows_its_newest_replaced_versions_and_doubts_older_ones() {
         assert_eq!(was_stored(&rig, &table, NOW_MS - ago_ms), None);
     }
     let asked = [65, 60, 55, 50, 45, 20, 15].map(|ms| was_stored(&rig, &table, NOW_MS - ms));
-    let (yes, no) = (Some(true), Some(false));
-    assert_eq!(asked, [None, None, None, yes, no, yes, no]);
+    assert_eq!(asked, [Unsure, Unsure, Unsure, Yes, No, Yes, No].map(Some));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_version_from_before_the_start_is_reported_as_unknown() {
         };
         Overwritten::new(1).was_stored(context, &version)
     };
-    assert_eq!([0, 25, 26].map(after), [None, None, Some(false)]);
+    assert_eq!([0, 25, 26].map(after), [Unsure, Unsure, No]);
 }
 
 #[test]
@@ -53,5 +53,5 @@ fn versions_from_a_clock_that_was_ahead_do_not_fill_the_table() {
     }
     let rig = Rig::new();
     let asked = [30, 10, 20, 30].map(|ms| was_stored(&rig, &table, NOW_MS - ms));
-    assert_eq!(asked, [None, None, Some(false), Some(true)]);
+    assert_eq!(asked, [None, None, Some(No), Some(Yes)]);
 }

@@ -2,11 +2,16 @@
 
 use super::*;
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::message::WasStored;
 
 fn higher(ahead_ms: u64, was_stored: bool) -> Answer {
     Answer::Written(Written {
         superseded: Some(record(ahead_ms, None).head.version),
-        was_stored: Some(was_stored),
+        was_stored: Some(if was_stored {
+            WasStored::Yes
+        } else {
+            WasStored::No
+        }),
     })
 }
 

@@ -68,6 +68,24 @@ fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
 }
 
 #[test]
+fn a_put_fails_instead_of_losing_to_a_delete_at_a_replica_that_may_have_forgotten_it() {
+    let mut rig = put(Level::Quorum);
+    let (head, _) = delete();
+    let unsure = Written {
+        superseded: Some(head.version),
+        was_stored: Some(annulet_protocol::message::WasStored::Unsure),
+    };
+    rig.answer(1, WRITTEN);
+    rig.answer(2, Answer::Written(unsure));
+    rig.answer(2, Answer::FoundHead(head));
+    let error = rig.done.unwrap().unwrap_err();
+    assert_eq!(
+        (error.kind(), error.outcome()),
+        (ErrorKind::Unavailable, Some(crate::Outcome::Unknown))
+    );
+}
+
+#[test]
 fn a_put_does_not_pass_a_delete_because_its_clock_was_set_back() {
     let mut rig = put(Level::Quorum);
     let (head, superseded) = delete();
