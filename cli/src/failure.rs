@@ -42,6 +42,8 @@ pub(crate) struct Failure {
     op_id: Option<OpId>,
     retryable: bool,
     reason: Option<Reason>,
+    /// An S3 object cannot be read because of its storage class.
+    is_archived: bool,
 }
 
 impl Failure {
@@ -56,6 +58,7 @@ impl Failure {
             op_id: None,
             retryable: false,
             reason: None,
+            is_archived: false,
         }
     }
 
@@ -72,6 +75,14 @@ impl Failure {
     pub(crate) fn permanent(message: impl Into<String>) -> Self {
         Self {
             exit: Exit::Permanent,
+            ..Self::failed(message)
+        }
+    }
+
+    /// An S3 object is in an archive, such as Glacier.
+    pub(crate) fn archived(message: impl Into<String>) -> Self {
+        Self {
+            is_archived: true,
             ..Self::failed(message)
         }
     }
@@ -116,6 +127,17 @@ impl Failure {
     pub(crate) fn advise(mut self, advice: impl Into<String>) -> Self {
         self.advice = Some(advice.into());
         self
+    }
+
+    /// Appends to the advice.
+    #[must_use]
+    pub(crate) fn also_advise(self, more: &str) -> Self {
+        let all = Vec::from_iter(self.advice.as_deref().into_iter().chain([more])).join("; ");
+        self.advise(all)
+    }
+
+    pub(crate) fn is_archived(&self) -> bool {
+        self.is_archived
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -175,6 +197,7 @@ impl From<annulet::Error> for Failure {
             op_id: error.op_id().copied(),
             retryable: error.is_retryable(),
             reason: error.reason(),
+            is_archived: false,
         }
     }
 }

@@ -21,7 +21,7 @@ mod s3;
 mod save;
 pub(super) mod span;
 mod store;
-mod tags;
+pub(super) mod tags;
 pub(super) mod verify;
 
 use self::complete::Backup;

@@ -2,6 +2,7 @@
 
 mod journal;
 mod quota;
+mod sample;
 mod selection;
 mod space;
 mod target;
@@ -9,6 +10,7 @@ mod writer;
 
 pub(super) use self::journal::JOURNAL_PREFIX;
 use self::journal::{Journal, Tally};
+use self::quota::Suspended;
 use self::selection::KeySelection;
 use self::space::Sizes;
 use self::target::Target;
@@ -77,7 +79,7 @@ const HELP: &str = "\
 The backup is verified before anything is written. Missing buckets are created with their saved \
 policies, and a bucket that holds data is refused without --overwrite. Values keep their expiry \
 times and get new versions. A restore requires an admin certificate.
-A quota is suspended until the restore is complete.
+A quota is suspended while the restore runs.
 With --key or --prefix, it brings back deleted keys in a bucket that is in use, and leaves the \
 existing keys, the policy and the quota alone.
 If a restore is interrupted, run the same command within six hours to resume it.
@@ -105,8 +107,12 @@ pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Fail
         backup: &backup,
         args: &args,
         json: common.json,
+        suspended: Suspended::default(),
     };
-    let restored = until_stopped(restore.run(&buckets), Some(RESUME)).await;
+    let mut restored = until_stopped(restore.run(&buckets), Some(RESUME)).await;
+    if let Err(failure) = restored {
+        restored = Err(restore.suspended.reinstate_after(failure, &client).await);
+    }
     client.close().await;
     restored?.print(&backup, &args, common.json)?;
     Ok(Exit::Done)
@@ -117,6 +123,7 @@ struct Restore<'a> {
     backup: &'a Backup,
     args: &'a RestoreArgs,
     json: bool,
+    suspended: Suspended,
 }
 
 struct Summary {
@@ -136,22 +143,13 @@ impl Restore<'_> {
         }
         let mut warnings = Vec::new();
         if args.prepare {
-            self.check_unread(&targets, &journal).await?;
+            self.check_unread(&targets).await?;
         } else {
-            warnings = self.verify(&targets, &journal).await?;
+            warnings = self.verify(&targets).await?;
         }
         // Verification can take hours, in which the buckets may have changed.
         let mut targets = target::plan(client, buckets, &journal, args).await?;
-        let is_resumed = targets.iter().any(|target| match args.transfer.shard {
-            Some(_) => (target.saved.chunks.iter()).any(|one| journal.find(target, one).is_some()),
-            None => target.claim.is_some(),
-        });
-        if is_resumed && !self.json {
-            output::note("note: resuming an earlier restore");
-        }
-        if journal.is_void() && !self.json {
-            output::note("note: starting again, because the earlier restore is too old to resume");
-        }
+        let is_resumed = self.announce(&targets, &journal);
         // The shards share the buckets and the journal, so only the other steps change those.
         let is_in_charge = !args.dry_run && args.transfer.shard.is_none();
         if is_in_charge {
@@ -186,6 +184,33 @@ impl Restore<'_> {
         })
     }
 
+    /// Reports what becomes of the work of earlier runs. Returns whether this run resumes one.
+    fn announce(&self, targets: &[Target<'_>], journal: &Journal<'_>) -> bool {
+        let is_resumed = targets.iter().any(|target| match self.args.transfer.shard {
+            Some(_) => !target.restored.is_empty(),
+            None => target.claim.is_some(),
+        });
+        if self.json {
+            return is_resumed;
+        }
+        if is_resumed {
+            output::note("note: resuming an earlier restore");
+        }
+        if journal.is_void() {
+            output::note("note: starting again, because the earlier restore is too old to resume");
+        }
+        for target in targets {
+            if (target.remaining()).any(|(_, chunk)| journal.has(target, chunk)) {
+                output::note(&format!(
+                    "note: keys of bucket {} have changed or are gone since an earlier run, so \
+                     their chunks are restored again",
+                    target.policy.shown_name()
+                ));
+            }
+        }
+        is_resumed
+    }
+
     /// Creates and claims the buckets, and suspends their quotas.
     async fn prepare(
         &self,
@@ -205,11 +230,11 @@ impl Restore<'_> {
                 is_claimed = true;
             }
             if !self.args.keys.is_partial() {
-                quota::suspend(client, target, number, journal).await?;
+                (self.suspended.add(client, target, number, journal)).await?;
             }
             if let Some(bytes) = target.suspended_quota.filter(|_| !self.json) {
                 output::note(&format!(
-                    "note: the quota of bucket {} ({}) is suspended until the restore is complete",
+                    "note: the quota of bucket {} ({}) is suspended during the restore",
                     target.policy.shown_name(),
                     BinaryBytes(bytes)
                 ));
@@ -223,11 +248,7 @@ impl Restore<'_> {
 
     /// Checks from the manifest alone that the remaining chunks fit. Keys with a default TTL may
     /// have expired, and do not count.
-    async fn check_unread(
-        &self,
-        targets: &[Target<'_>],
-        journal: &Journal<'_>,
-    ) -> Result<(), Failure> {
+    async fn check_unread(&self, targets: &[Target<'_>]) -> Result<(), Failure> {
         if self.args.ignore_space {
             return Ok(());
         }
@@ -236,8 +257,7 @@ impl Restore<'_> {
             .iter()
             .filter(|target| target.policy.ttl_ms.is_none())
         {
-            let parts = target.saved.parts();
-            for (policy, chunk) in parts.filter(|(_, one)| journal.find(target, one).is_none()) {
+            for (policy, chunk) in target.remaining() {
                 sizes.add(&policy.name, chunk, chunk.saved_keys(), chunk.saved_bytes());
             }
         }
@@ -246,16 +266,8 @@ impl Restore<'_> {
 
     /// Checks the chunks that remain to be restored, and that they fit. Returns warnings about
     /// oversized keys.
-    async fn verify(
-        &self,
-        targets: &[Target<'_>],
-        journal: &Journal<'_>,
-    ) -> Result<Vec<String>, Failure> {
-        let remaining = targets.iter().flat_map(|target| {
-            let parts = target.saved.parts();
-            parts.filter(move |(_, chunk)| journal.find(target, chunk).is_none())
-        });
-        let remaining: Vec<_> = remaining.collect();
+    async fn verify(&self, targets: &[Target<'_>]) -> Result<Vec<String>, Failure> {
+        let remaining: Vec<_> = targets.iter().flat_map(Target::remaining).collect();
         let limit = self.client.view().value_bytes_max as usize;
         let mut count = 0;
         let mut oversized = Vec::new();
@@ -305,12 +317,8 @@ impl Restore<'_> {
         let mut tallies = vec![Tally::default(); targets.len()];
         let mut remaining: Vec<(usize, &Chunk)> = Vec::new();
         for (index, target) in targets.iter().enumerate() {
-            for chunk in &target.saved.chunks {
-                match journal.find(target, chunk) {
-                    Some(tally) => tallies[index] += tally,
-                    None => remaining.push((index, chunk)),
-                }
-            }
+            (target.restored.values()).for_each(|tally| tallies[index] += *tally);
+            remaining.extend(target.remaining().map(|(_, chunk)| (index, chunk)));
         }
         let length = remaining.iter().map(|(_, chunk)| chunk.raw_bytes).sum();
         let what = if self.args.dry_run {
@@ -326,9 +334,6 @@ impl Restore<'_> {
             let mut records = self.backup.records(&target.saved.policy, chunk).await?;
             records.retain(|record| self.args.keys.contains(&record.key));
             let tally = writer.write(target, chunk, records).await?;
-            if !self.args.dry_run {
-                journal.record(target, chunk, tally).await?;
-            }
             Ok::<_, Failure>((index, chunk, tally))
         });
         let mut writes = writes.buffer_unordered(self.args.transfer.parallel.into());

@@ -7,6 +7,7 @@ mod differential;
 mod encryption;
 mod prune;
 mod regions;
+mod resume;
 mod s3;
 mod selection;
 mod shards;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
 /// Tags are not encrypted. They reveal no key, because each covers the random ID of its writer.
-pub(super) type Tag = [u8; TAG_BYTES];
+pub(crate) type Tag = [u8; TAG_BYTES];
 
 /// The records of a base's chunk that belong to a differential backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub(crate) struct Kept {
 #[derive(Default)]
 pub(super) struct Bitmap(Vec<u8>);
 
-pub(super) fn tag(entry: &ScanEntry) -> Tag {
+pub(crate) fn tag(entry: &ScanEntry) -> Tag {
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
     digest.update(&(entry.key.len() as u32).to_be_bytes());
     digest.update(&entry.key);

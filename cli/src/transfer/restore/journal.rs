@@ -5,10 +5,11 @@
 //! - `progress`: the time of the latest claim or chunk. Six hours later, all claims are void;
 //! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
 //! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
-//! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys;
+//! - `CLAIM/CHUNK`: the tally and the sample of a chunk, written after all of its keys;
 //! - `CLAIM/CHUNK/POSITION`: present while a selective restore writes the siblings of that record.
 
 use super::RestoreArgs;
+use super::sample::{Sample, Sampler};
 use super::target::{Target, refused};
 use super::writer::retry;
 use crate::failure::Failure;
@@ -20,6 +21,7 @@ use crate::transfer::backup::manifest::{SavedBucket, Sha256, hexadecimal};
 use crate::transfer::backup::{RequestArgs, is_stale, now_ms};
 use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
 use annulet_protocol::limits::BUCKETS_MAX;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::HashMap;
@@ -56,6 +58,15 @@ pub(super) struct Tally {
     pub(super) skipped_as_restored: u64,
     #[serde(skip)]
     pub(super) earlier_bytes: u64,
+}
+
+/// The entry of a chunk.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Receipt {
+    #[serde(flatten)]
+    pub(super) tally: Tally,
+    /// `None` if the chunk has no key to restore, or its sampled key was gone at once.
+    pub(super) sample: Option<Sample>,
 }
 
 impl<'a> Journal<'a> {
@@ -157,25 +168,45 @@ impl<'a> Journal<'a> {
             .await
     }
 
-    /// The tally of a chunk that an earlier run has restored, and that this one therefore skips.
-    pub(super) fn find(&self, target: &Target<'_>, chunk: &Chunk) -> Option<Tally> {
-        let earlier: Tally = serde_json::from_str(self.entries.get(&key(target, chunk))?).ok()?;
-        Some(Tally {
-            keys: 0,
-            bytes: 0,
-            skipped_as_restored: earlier.keys,
-            earlier_bytes: earlier.bytes,
-            ..earlier
-        })
+    /// The tallies of the chunks that earlier runs have restored and whose samples are unchanged,
+    /// by chunk ID.
+    pub(super) async fn restored(
+        &self,
+        target: &Target<'_>,
+    ) -> Result<HashMap<String, Tally>, Failure> {
+        let sampler = &Sampler {
+            client: self.client,
+            target,
+            requests: self.requests,
+        };
+        let receipts = target.saved.chunks.iter().filter_map(|chunk| {
+            let receipt = serde_json::from_str(self.entries.get(&key(target, chunk))?);
+            Some((chunk, receipt.ok()?))
+        });
+        let checks = stream::iter(receipts).map(|(chunk, Receipt { tally, sample })| async move {
+            let is_intact = match sample {
+                Some(sample) => sampler.is_unchanged(sample).await?,
+                None => tally.keys + tally.existing == 0,
+            };
+            Ok(is_intact.then(|| (chunk.id(), tally.as_earlier())))
+        });
+        let checks = checks.buffer_unordered(CHECKS_AT_ONCE);
+        let intact = checks.try_filter_map(|intact| async move { Ok(intact) });
+        intact.try_collect().await
+    }
+
+    /// Whether an earlier run has recorded a chunk, whatever has happened to its keys since.
+    pub(super) fn has(&self, target: &Target<'_>, chunk: &Chunk) -> bool {
+        self.entries.contains_key(&key(target, chunk))
     }
 
     pub(super) async fn record(
         &self,
         target: &Target<'_>,
         chunk: &Chunk,
-        tally: Tally,
+        receipt: &Receipt,
     ) -> Result<(), Failure> {
-        let value = json!(tally).to_string();
+        let value = json!(receipt).to_string();
         self.put(&key(target, chunk), &value).await?;
         self.record_progress().await
     }
@@ -243,6 +274,17 @@ impl Tally {
         }
         tally
     }
+
+    /// This tally as a later run reports it.
+    fn as_earlier(self) -> Self {
+        Self {
+            keys: 0,
+            bytes: 0,
+            skipped_as_restored: self.keys,
+            earlier_bytes: self.bytes,
+            ..self
+        }
+    }
 }
 
 impl AddAssign for Tally {
@@ -273,3 +315,4 @@ fn quota_key(bucket_number: u32) -> String {
 }
 
 const PROGRESS: &str = "progress";
+const CHECKS_AT_ONCE: usize = 32;

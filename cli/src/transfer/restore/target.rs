@@ -1,18 +1,19 @@
 //! The buckets that a restore writes to: whether it may, and with which policy.
 
 use super::RestoreArgs;
-use super::journal::Journal;
+use super::journal::{Journal, Tally};
 use crate::failure::Failure;
 use crate::output;
 use crate::pages::Pages;
 use crate::transfer::backup::RESUME;
+use crate::transfer::backup::chunk::Chunk;
 use crate::transfer::backup::manifest::{Policy, SavedBucket};
 use annulet::admin::{BucketSpec, View};
 use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
 use annulet_protocol::limits::BUCKETS_MAX;
 use annulet_protocol::regions::{ALL, CURRENT, includes};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 pub(super) struct Target<'a> {
@@ -26,6 +27,8 @@ pub(super) struct Target<'a> {
     pub(super) keeps_existing: bool,
     /// Identifies this restore's work on the bucket in the journal.
     pub(super) claim: Option<String>,
+    /// The tallies of the chunks that need not be restored again, by chunk ID.
+    pub(super) restored: HashMap<String, Tally>,
     /// The quota to reinstate when the restore is complete, in bytes.
     pub(super) suspended_quota: Option<u64>,
 }
@@ -56,14 +59,12 @@ pub(super) async fn plan<'a>(
             holds_data: false,
             keeps_existing: is_partial && !args.overwrite,
             claim: None,
+            restored: HashMap::new(),
             suspended_quota: None,
         };
         if let Some(existing) = &target.existing {
             target.holds_data = is_partial || holds_data(client, existing, args).await?;
-            // A bucket that was cleared since an earlier run needs all of its chunks again. Shards
-            // leave that to the last step, because their bucket starts empty.
-            let claim = journal.earlier_claim(existing.number);
-            target.claim = claim.filter(|_| target.holds_data || is_shard);
+            target.claim = journal.earlier_claim(existing.number);
             // An empty bucket gets the saved limit, and a limit that was set since then stays.
             if target.holds_data && view.size_limit(existing.number).is_none() {
                 target.suspended_quota = journal.earlier_quota(existing.number);
@@ -80,6 +81,7 @@ pub(super) async fn plan<'a>(
                 .advise("first run the same command once with --prepare in place of --shard"));
         }
         target.check(&view, journal, args.overwrite || is_partial)?;
+        target.restored = journal.restored(&target).await?;
         targets.push(target);
     }
     let new = targets.iter().filter(|target| target.existing.is_none());
@@ -113,7 +115,13 @@ fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>,
     Ok(regions.into_iter().collect())
 }
 
-impl Target<'_> {
+impl<'a> Target<'a> {
+    /// The chunks that this run has to restore.
+    pub(super) fn remaining(&self) -> impl Iterator<Item = (&'a Policy, &'a Chunk)> {
+        let parts = self.saved.parts();
+        parts.filter(|(_, chunk)| !self.restored.contains_key(&chunk.id()))
+    }
+
     fn check(&self, view: &View, journal: &Journal<'_>, overwrite: bool) -> Result<(), Failure> {
         let replicas_max = view.table.list_length;
         let policy = &self.policy;
@@ -241,7 +249,7 @@ impl Target<'_> {
                     format!("bucket {name} was saved for region `{home}`, which the cluster lacks")
                 }),
         );
-        let mut regions = std::collections::HashMap::<_, usize>::new();
+        let mut regions = HashMap::<_, usize>::new();
         for member in view
             .members
             .iter()

@@ -3,7 +3,8 @@
 mod absent;
 
 use super::RestoreArgs;
-use super::journal::{Journal, Tally};
+use super::journal::{Journal, Receipt, Tally};
+use super::sample::{self, Sampler};
 use super::target::Target;
 use crate::failure::Failure;
 use crate::progress::Progress;
@@ -51,8 +52,37 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes the records of a chunk, a batch at a time.
+    /// Writes the records of a chunk, and then its entry in the journal.
     pub(super) async fn write(
+        &self,
+        target: &Target<'_>,
+        chunk: &Chunk,
+        records: Vec<Record>,
+    ) -> Result<Tally, Failure> {
+        let limit = self.client.view().value_bytes_max as usize;
+        let fitting = records.iter().filter(|record| record.fits(limit));
+        let sampled = sample::choose(fitting).map(|record| record.key.clone());
+        let tally = self.write_batches(target, chunk, records).await?;
+        if self.is_dry_run {
+            return Ok(tally);
+        }
+        let sampler = Sampler {
+            client: self.client,
+            target,
+            requests: self.requests,
+        };
+        let sample = match sampled {
+            Some(key) => sampler.take(&key).await.map_err(|failure| {
+                failure.advise(format!("the restore is incomplete; {CHECK} {RESUME}"))
+            })?,
+            None => None,
+        };
+        let receipt = Receipt { tally, sample };
+        self.journal.record(target, chunk, &receipt).await?;
+        Ok(tally)
+    }
+
+    async fn write_batches(
         &self,
         target: &Target<'_>,
         chunk: &Chunk,
@@ -203,12 +233,13 @@ pub(super) async fn retry<T>(
         let cause = if is_over_quota(&error) {
             "the bucket's quota is in force; raise it if you restore selected keys, then"
         } else {
-            "check `annulet cluster status`, then"
+            CHECK
         };
         Failure::from(error).advise(format!("the restore is incomplete; {cause} {RESUME}"))
     })
 }
 
+const CHECK: &str = "check `annulet cluster status`, then";
 const OUT_OF_SPACE: &str = "the restore is incomplete; add capacity or free disk space, and run \
                             the same command to resume, or delete the restored bucket";
 /// A batch ends at either size.

@@ -134,12 +134,12 @@ fn the_progress_of_a_restore_is_void_after_six_hours_but_its_quota_is_not() {
     later(0, " --overwrite --prepare").expect(0);
     later(4, " --shard 0/2").expect(0);
     later(4, " --shard 1/2").expect(0);
-    put_all(&dev, "default", 0..50, b"spoilt");
     let skipped = run_later(&dev, 9, "restore monday --dry-run").expect(0);
     let skipped = skipped.text();
     assert!(skipped.contains(": 0 keys"), "{skipped}");
     assert!(skipped.contains("restored them: 50 keys"), "{skipped}");
 
+    put_all(&dev, "default", 0..50, b"spoilt");
     refused(later(11, " --shard 0/2"), 2, "no progress for six hours");
     refused(later(11, ""), 2, "too old to resume");
     let restored = later(11, " --overwrite").expect(0).object();
