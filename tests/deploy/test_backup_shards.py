@@ -146,7 +146,8 @@ def test_pruning_in_s3_keeps_bases_and_foreign_objects(current, s3, tmp_path):
             assert s3.request("PUT", f"/backups/pruned/{name}", b"foreign")[0] == 200
         assert states(nodes, s3, root) == dict.fromkeys("abcd", "complete") | {"e": "unfinished"}
 
-        before, prune = s3.files("pruned"), ("prune", root, "--unfinished", "--keep")
+        before = s3.files("pruned")
+        prune = ("prune", root, "--unfinished", "--keep-last", "0", "--keep")
         assert backup(*prune, "1h")["deleted"] == []
         assert sorted(backup(*prune, "1ms", "--dry-run")["deleted"]) == ["a", "c"]
         assert s3.files("pruned") == before

@@ -39,6 +39,8 @@ pub(super) enum State {
     Corrupt,
     /// Pruning has begun to delete it.
     Deleting,
+    /// S3 has moved its metadata to an archive, such as Glacier.
+    Archived,
     /// With the reason.
     Unreadable(String),
 }
@@ -49,7 +51,11 @@ pub(super) async fn read(root: &Store) -> Result<Vec<Entry>, Failure> {
     for name in root.children().await?.directories {
         let entry = inspect(root, &name).await.unwrap_or_else(|failure| {
             Some(Entry {
-                state: State::Unreadable(failure.to_string()),
+                state: if failure.is_archived() {
+                    State::Archived
+                } else {
+                    State::Unreadable(failure.to_string())
+                },
                 ..Entry::default()
             })
         });
@@ -62,7 +68,7 @@ pub(super) async fn read(root: &Store) -> Result<Vec<Entry>, Failure> {
         };
         entries[index].state = match entries.iter().find(|other| other.name == base.name) {
             Some(found) if found.sha256.as_ref() == Some(&base.sha256) => continue,
-            Some(found) if matches!(found.state, State::Unreadable(_)) => found.state.clone(),
+            Some(found) if found.is_unreadable() => found.state.clone(),
             Some(_) | None => State::MissingBase,
         };
     }
@@ -151,7 +157,7 @@ impl Entry {
     }
 
     pub(super) fn is_unreadable(&self) -> bool {
-        matches!(self.state, State::Unreadable(_))
+        matches!(self.state, State::Archived | State::Unreadable(_))
     }
 
     /// Whether its writer's clock was ahead, or ours is behind.
@@ -168,6 +174,9 @@ impl Entry {
         let name = self.shown_name();
         match &self.state {
             State::Unreadable(why) => Some(format!("{name} cannot be read: {why}")),
+            State::Archived => Some(format!(
+                "{name} cannot be read, because S3 has archived its metadata or that of its base"
+            )),
             State::Corrupt => Some(format!(
                 "{name} needs a file that is corrupt or missing; `annulet backup verify` names it"
             )),
@@ -185,6 +194,7 @@ impl Entry {
             State::MissingBase => "missing_base",
             State::Corrupt => "corrupt",
             State::Deleting => "deleting",
+            State::Archived => "archived",
             State::Unreadable(_) => "unreadable",
         }
     }

@@ -3,7 +3,7 @@
 //! The marker of a file is an empty file at the top of the backup that holds it. It needs no free
 //! block, and shards write theirs without coordination. Success is not recorded.
 
-use super::chunk::Chunk;
+use super::chunk::{Chunk, Listed};
 use super::complete::Backup;
 use super::location::Location;
 use super::manifest::Sha256;
@@ -56,8 +56,16 @@ pub(super) async fn recorded(backup: &Location) -> Result<HashSet<Sha256>, Failu
     let Some(store) = Store::find(backup.clone())? else {
         return Ok(HashSet::new());
     };
-    let files = store.children().await?.files;
-    Ok(files.iter().filter_map(|name| marked(name)).collect())
+    let mut damaged = HashSet::new();
+    for name in store.children().await?.files {
+        // A listing may still show a marker that has been deleted.
+        if let Some(file) = marked(&name)
+            && store.size(&name).await?.is_some()
+        {
+            damaged.insert(file);
+        }
+    }
+    Ok(damaged)
 }
 
 /// Whether a backup needs a file that is recorded as damaged, its own or its base's.
@@ -88,7 +96,7 @@ pub(super) async fn forget(backup: &Backup, chunks: &[&Chunk]) -> Result<(), Fai
     Ok(())
 }
 
-/// A file that a backup needs, and that the listing lacks or shows with another length.
+/// A file that a backup needs, and that is missing or has another length.
 pub(super) async fn find_missing(backup: &Backup) -> Result<Option<Damage>, Failure> {
     let mut directories: HashMap<_, Vec<_>> = HashMap::new();
     for file in backup.chunks().flat_map(|chunk| backup.files(chunk)) {
@@ -96,15 +104,16 @@ pub(super) async fn find_missing(backup: &Backup) -> Result<Option<Damage>, Fail
         directories.entry(directory).or_default().push(file);
     }
     for files in directories.values() {
-        let lengths = match Store::find(files[0].directory()?)? {
-            Some(store) => store.lengths().await?,
-            None => HashMap::new(),
+        let Some(store) = Store::find(files[0].directory()?)? else {
+            return files[0].damage().map(Some);
         };
-        let mut files = files.iter();
-        if let Some(file) =
-            files.find(|one| lengths.get(&one.listed.name) != Some(&one.listed.bytes))
-        {
-            return file.damage().map(Some);
+        let lengths = store.lengths().await?;
+        for file in files {
+            let Listed { name, bytes, .. } = &file.listed;
+            // Some servers list a new object only after a while.
+            if lengths.get(name) != Some(bytes) && store.size(name).await? != Some(*bytes) {
+                return file.damage().map(Some);
+            }
         }
     }
     Ok(None)

@@ -17,7 +17,7 @@ pub(super) fn exposition(location: &str, entries: &[Entry], now_ms: u64) -> Stri
     if clusters.is_empty() {
         clusters.insert("", Vec::new());
     }
-    let is_damaged = |entry: &&Entry| entry.state == State::Corrupt || entry.is_unreadable();
+    let is_damaged = |entry: &&Entry| matches!(entry.state, State::Corrupt | State::Unreadable(_));
     let damaged = entries.iter().filter(is_damaged).count();
     let location = escape(location);
     let mut lines = vec![

@@ -77,6 +77,11 @@ impl Plan {
         }
     }
 
+    /// Whether it supersedes a stale plan.
+    pub(super) fn is_restarted(&self) -> bool {
+        self.generation > 1
+    }
+
     /// Whether a manifest or `started.json` with this header is that of the plan's shard.
     pub(super) fn includes(&self, shard: Shard, header: &Header) -> bool {
         let own = &self.terms.header;

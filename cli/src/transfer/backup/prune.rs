@@ -20,7 +20,8 @@ pub(super) struct PruneArgs {
     /// Keep the backups that finished within this time, such as 30d
     #[arg(long, value_name = "D", value_parser = period::keep)]
     keep: Option<Duration>,
-    /// At any age, keep the last N good backups of each bucket, and its last two full ones
+    /// At any age, keep the last N good backups of each bucket, and its last two full ones; 0 keeps
+    /// only the newest [default: 7]
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
     /// Also delete old backups that are unfinished, or whose base is missing
@@ -32,8 +33,7 @@ pub(super) struct PruneArgs {
 }
 
 pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<(), Failure> {
-    let keep_last = args.keep_last.unwrap_or(0);
-    if args.keep.is_none() && keep_last == 0 {
+    if args.keep.is_none() && args.keep_last.unwrap_or(0) == 0 {
         let why = "--keep is required, such as --keep 30d, unless --keep-last is at least 1";
         return Err(Failure::usage(why));
     }
@@ -41,7 +41,7 @@ pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<()
     let rule = Rule {
         now_ms: now_ms(),
         keep_ms: u64::try_from(args.keep.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
-        keep_last,
+        keep_last: args.keep_last.unwrap_or(KEEP_LAST),
         deletes_unfinished: args.unfinished,
     };
     if rule.reasons_to_keep(&entries).contains(&None) {
@@ -59,16 +59,18 @@ pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<()
         }
     }
     let warnings: Vec<_> = entries.iter().filter_map(Entry::warning).collect();
+    let outcome = check_readable(root, &entries);
     if json {
         let kept = decided().filter(|(_, reason)| reason.is_some());
         let kept = kept.map(|(entry, reason)| json!({ "name": entry.name, "reason": reason }));
-        return output::json(&json!({
+        let printed = output::json(&json!({
             "location": root.to_string(),
             "dry_run": args.dry_run,
             "deleted": Vec::from_iter(doomed.iter().map(|entry| &entry.name)),
             "kept": Vec::from_iter(kept),
             "warnings": warnings,
         }));
+        return outcome.and(printed);
     }
     warnings.iter().for_each(|warning| output::warning(warning));
     let verb = if args.dry_run {
@@ -81,7 +83,32 @@ pub(super) async fn run(root: &Store, args: &PruneArgs, json: bool) -> Result<()
         let action = reason.map_or_else(|| verb.to_owned(), |reason| format!("kept: {reason}"));
         vec![entry.shown_name(), action]
     }));
-    output::table(&rows)
+    outcome.and(output::table(&rows))
+}
+
+/// Fails if a backup cannot be read. Its age and its base are unknown, so the storage would fill up
+/// unnoticed.
+fn check_readable(root: &Store, entries: &[Entry]) -> Result<(), Failure> {
+    let Some(entry) = entries.iter().find(|entry| entry.is_unreadable()) else {
+        return Ok(());
+    };
+    let (state, advice) = if entry.state == State::Archived {
+        (
+            "is archived",
+            "move or delete the archived backups, and let no lifecycle rule archive this prefix",
+        )
+    } else {
+        (
+            "cannot be read",
+            "repair, move or delete it; `annulet backup list` gives the reason",
+        )
+    };
+    Err(Failure::failed(format!(
+        "pruning {root} is incomplete: backup {} {state}, so it stays, and so does every full \
+         backup",
+        entry.shown_name()
+    ))
+    .advise(advice))
 }
 
 /// Sees that the backups on which pruning relies have all of their files. One that lacks any is
@@ -163,3 +190,6 @@ async fn clear(store: &Store) -> Result<(), Failure> {
     store.remove_if_empty();
     Ok(())
 }
+
+/// The default of `--keep-last`, which also holds if the period or the clock is wrong.
+const KEEP_LAST: u32 = 7;

@@ -70,6 +70,7 @@ impl Rule {
         let age_ms = self.now_ms.saturating_sub(entry.changed_at_ms);
         match entry.state {
             State::Deleting => None,
+            State::Archived => Some("archived"),
             State::Unreadable(_) => Some("unreadable"),
             State::Unfinished if !self.deletes_unfinished => Some("unfinished"),
             State::MissingBase if !self.deletes_unfinished => Some("missing_base"),

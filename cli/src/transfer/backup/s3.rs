@@ -1,5 +1,6 @@
 //! The S3 client, configured by the usual AWS variables and by flags.
 
+mod listing;
 pub(super) mod retry;
 
 use self::retry::Retries;
@@ -63,6 +64,7 @@ pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<(S3, Pa
     let builder = configure(&variables, flags)?.with_bucket_name(bucket);
     let retries = Retries::new(&variables, json)?;
     let builder = builder.with_retry(retries.within_attempt());
+    let builder = builder.with_http_connector(listing::Connector);
     // reqwest uses the process's default provider. An error means that one is installed already.
     let provider = rustls::crypto::ring::default_provider();
     provider.install_default().ok();

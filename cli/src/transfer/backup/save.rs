@@ -11,10 +11,10 @@ use super::complete::Backup;
 use super::location::Location;
 use super::manifest::{Contents, Header, Manifest, Policy, SavedBucket};
 use super::period::Period;
-use super::plan::Plan;
+use super::plan::{self, Plan};
 use super::span::{Shard, Span};
 use super::store::Store;
-use super::{RequestArgs, TransferArgs, encryption, now_ms, receipts};
+use super::{RequestArgs, TransferArgs, encryption, now_ms, receipts, timestamp};
 use crate::failure::Failure;
 use crate::transfer::PROBLEMS_SHOWN;
 use crate::{output, units};
@@ -38,8 +38,8 @@ pub(super) struct SaveArgs {
     /// Resume an interrupted backup even if it is stale, or was read at a weaker level
     #[arg(long)]
     resume: bool,
-    /// Afterwards, read the backup or the shard again, and check its checksums. If that fails, the
-    /// same command replaces an unsharded backup within six hours
+    /// Afterwards, read the backup or the shard again, and check its checksums. For six hours, the
+    /// same command verifies it again, or replaces an unsharded backup that is corrupt
     #[arg(long)]
     pub(super) verify: bool,
     /// Most bytes of keys and values to read in a second, such as 50MB [default: no limit]
@@ -81,28 +81,50 @@ impl Job<'_> {
         let base = self.choose_base(&header, &names).await?;
         header.base = base.as_ref().map(|base| base.name.clone());
         let Some(shard) = self.transfer.shard else {
-            let run = self.open_whole(header, &view).await?;
-            return self.save(run, base, &numbers, &view).await;
+            let opened = self.open_whole(header, &view).await?;
+            return self.finish(opened, base, &numbers, &view).await;
         };
         let plan = self.join(shard, header, numbers).await?;
         // The plan may have a bucket that is newer than the view.
         let view = self.client.newest_view().await?;
-        let saved = match self.open_shard(shard, &plan, &view).await? {
-            Opened::Running(run) => self.save(run, base, &plan.terms.buckets, &view).await?,
-            Opened::Finished(store, manifest) => {
-                self.warn(format!(
-                    "shard {shard} was saved earlier, and is left as it is"
-                ));
-                Saved {
-                    backup: Backup::of(&store, manifest, Some(shard.count)),
-                    is_resumed: true,
-                }
-            }
-        };
+        let opened = self.open_shard(shard, &plan, &view).await?;
+        let saved = self
+            .finish(opened, base, &plan.terms.buckets, &view)
+            .await?;
         let root = Store::open(self.destination.clone())?;
-        match Plan::newest(&root).await? {
-            Some(newest) if newest.includes(shard, &saved.backup.contents.header) => Ok(saved),
-            Some(_) | None => Err(superseded(&root)),
+        let newest = Plan::newest(&root).await?;
+        if !newest.is_some_and(|newest| newest.includes(shard, &saved.backup.contents.header)) {
+            return Err(superseded(&root));
+        }
+        if plan.is_restarted() && !plan::is_complete(&root).await? {
+            self.warn(format!(
+                "the backup in {root} has started again, and is incomplete until every shard has \
+                 run again, including those that had finished"
+            ));
+        }
+        Ok(saved)
+    }
+
+    async fn finish(
+        &self,
+        opened: Opened,
+        base: Option<Base>,
+        numbers: &[u32],
+        view: &View,
+    ) -> Result<Saved, Failure> {
+        match opened {
+            Opened::Running(run) => self.save(run, base, numbers, view).await,
+            Opened::Finished(backup) => {
+                self.warn(format!(
+                    "{} was saved at {}, and is left as it is",
+                    backup.location,
+                    timestamp(backup.contents.finished_at_ms)
+                ));
+                Ok(Saved {
+                    backup,
+                    is_resumed: true,
+                })
+            }
         }
     }
 

@@ -252,7 +252,7 @@ impl Store {
                 match result {
                     Ok(_) | Err(Error::NotFound { .. }) => {}
                     // Garage reports an absent key within the reply to a bulk delete.
-                    Err(error) if error.to_string().contains("(code: NoSuchKey)") => {}
+                    Err(error) if has_code(&error, "NoSuchKey") => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -364,6 +364,12 @@ impl Store {
             let why = format!("the S3 bucket of {self} does not exist ({NO_BUCKET})");
             return Failure::failed(why).advise("check the bucket's name and the S3 endpoint");
         }
+        if has_code(error, ARCHIVED) {
+            return Failure::archived(format!("{file} in {self} is archived ({ARCHIVED})")).advise(
+                "restore the backup's objects from the archive, and let no lifecycle rule archive \
+                 backups that are still pruned or built on",
+            );
+        }
         let why = match &self.location {
             Location::S3(s3, _) => s3.secrets.describe(error),
             Location::Directory(_) => Secrets::default().describe(error),
@@ -415,6 +421,7 @@ fn asks_for_checksum(error: &Error) -> bool {
 }
 
 const NO_BUCKET: &str = "NoSuchBucket";
+const ARCHIVED: &str = "InvalidObjectState";
 const LOST_FOUND: &str = "lost+found";
 const DIRECTORIES: [&str; 4] = [RECEIPTS, DATA, TAGS, KEEP];
 const EXTENSIONS: [&str; 4] = ["json", "zst", "zst.age", "bin"];

@@ -57,9 +57,25 @@ fn a_retry_replaces_a_backup_that_has_just_failed_verification() {
     run(&dev, "backup root/b").expect(2);
     run_later(&dev, 7, nightly).expect(2);
     run(&dev, nightly).expect(0);
-    run(&dev, nightly).expect(2);
     assert_eq!(states(&dev), "a=corrupt b=complete");
     expect_current(&dev, "root/b", "");
+}
+
+#[test]
+fn a_retry_accepts_only_a_recent_backup_that_it_could_have_saved() {
+    let dev = one_node();
+    run(&dev, "bucket create other --mode lww").expect(0);
+    let saved = backup(&dev, "a --level one");
+    backup(&dev, "b");
+    let again = backup(&dev, "a --verify --level one");
+    assert_eq!(again["sha256"], saved["sha256"]);
+    for flags in ["", " --level one --bucket other", " --level one --base b"] {
+        let retry = run(&dev, &format!("--json backup a --verify{flags}"));
+        refused(retry, 2, "already holds a backup");
+    }
+    run_later(&dev, 7, "backup b --verify").expect(2);
+    let elsewhere = format!("backup {} --verify", dev.place.path("b").display());
+    run(&one_node(), &elsewhere).expect(2);
 }
 
 #[test]
@@ -72,7 +88,7 @@ fn pruning_relies_on_no_backup_whose_chunk_is_missing() {
     fs::remove_dir_all(dev.place.path("root/c/data")).unwrap();
     for flags in [" --dry-run", ""] {
         assert!(!states(&dev).contains("corrupt"));
-        let pruned = backup(&dev, &format!("prune root --keep 1ms{flags}"));
+        let pruned = backup(&dev, &format!("prune root --keep 1ms --keep-last 0{flags}"));
         assert_eq!(pruned["deleted"], json!(["a"]));
     }
     assert_eq!(states(&dev), "b=complete c=corrupt d=corrupt");
@@ -89,7 +105,7 @@ fn pruning_writes_no_byte_to_a_directory() {
     let mut prune = std::process::Command::new("sh");
     prune.args([
         "-c",
-        r#"ulimit -f 0 && exec "$0" backup prune "$1" --keep 1ms"#,
+        r#"ulimit -f 0 && exec "$0" backup prune "$1" --keep 1ms --keep-last 0"#,
     ]);
     prune.arg(env!("CARGO_BIN_EXE_annulet"));
     let output = prune.arg(dev.place.path("root")).output().unwrap();

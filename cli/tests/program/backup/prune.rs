@@ -42,7 +42,7 @@ fn pruning_deletes_whole_backups_and_nothing_else() {
         let done = run_later(
             &dev,
             hours,
-            &format!("--json backup prune root --keep 1d{flags}"),
+            &format!("--json backup prune root --keep 1d --keep-last 0{flags}"),
         );
         done.expect(0).object()["deleted"].clone()
     };
@@ -84,7 +84,17 @@ fn a_backup_that_cannot_be_restored_is_not_the_newest() {
     let later = r#"{"format": "annulet-backup", "version": 99}"#;
     fs::write(path("c/manifest.json"), later).unwrap();
     backup(&dev, "root/e");
-    let pruned = backup(&dev, "prune root --keep 1ms --unfinished");
+    let pruned = run(
+        &dev,
+        "--json backup prune root --keep 1ms --keep-last 0 --unfinished",
+    );
+    assert!(
+        pruned
+            .error()
+            .to_string()
+            .contains("backup c cannot be read")
+    );
+    let pruned = pruned.expect(3).object();
     assert_eq!(pruned["deleted"], json!([]));
     assert!(
         pruned["warnings"][0]
@@ -106,6 +116,16 @@ fn a_clock_that_is_ahead_deletes_no_recent_backup_and_silences_no_alert() {
     let pruned = backup(&dev, "prune root --keep-last 2");
     assert_eq!(pruned["deleted"], json!([]));
     assert!(pruned["warnings"][0].to_string().contains("in the future"));
+}
+
+#[test]
+fn the_last_seven_backups_stay_by_default() {
+    let dev = one_node();
+    for night in 1..=8 {
+        backup(&dev, &format!("root/{night}"));
+    }
+    let pruned = run_later(&dev, 90 * 24, "--json backup prune root --keep 30d");
+    assert_eq!(pruned.expect(0).object()["deleted"], json!(["1"]));
 }
 
 #[test]

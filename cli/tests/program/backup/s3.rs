@@ -1,13 +1,12 @@
 //! Backups to a mock S3 server, for responses that MinIO does not give.
 
+mod mock;
+mod nightly;
+
+use self::mock::{DISCONNECT, KEY_ERROR, Mock};
 use super::{one_node, refused};
-use crate::support::{Done, Place, listen};
-use std::collections::HashMap;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::process::Stdio;
+use crate::support::Place;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 #[test]
 fn transient_errors_are_retried() {
@@ -69,7 +68,7 @@ fn a_conditional_write_is_repeated_after_a_conflict_and_an_absent_key_is_deleted
         if head.starts_with("PUT") && !has_conflicted.swap(true, Ordering::Relaxed) {
             return Some((409, "ConditionalRequestConflict"));
         }
-        head.starts_with("POST").then_some((200, "NoSuchKey"))
+        head.starts_with("POST").then_some((KEY_ERROR, "NoSuchKey"))
     });
     let saved = s3.run(&dev.place, "backup", &[]).expect(0).object();
     assert_eq!(saved["warnings"], serde_json::json!([]));
@@ -81,97 +80,4 @@ fn a_conditional_write_is_repeated_after_a_conflict_and_an_absent_key_is_deleted
     assert_eq!(are_conditional, [true, true]);
 }
 
-struct Mock {
-    endpoint: String,
-    /// The request line and headers of each request.
-    requests: Arc<Mutex<Vec<String>>>,
-}
-
-/// An HTTP status and an S3 error code.
-type Refusal = Option<(u16, &'static str)>;
-
-impl Mock {
-    /// `refuse` gets the number and the head of each request. Listings are always empty.
-    fn start(refuse: impl Fn(usize, &str) -> Refusal + Send + 'static) -> Self {
-        let listener = listen("127.0.0.1:0");
-        let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let requests = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&requests);
-        std::thread::spawn(move || {
-            let mut objects = HashMap::new();
-            for (number, stream) in listener.incoming().enumerate() {
-                let refuse = |head: &str| {
-                    log.lock().unwrap().push(head.to_owned());
-                    refuse(number, head)
-                };
-                serve(&stream.unwrap(), &mut objects, refuse).ok();
-            }
-        });
-        Self { endpoint, requests }
-    }
-
-    fn run(&self, place: &Place, verb: &str, variables: &[(&str, &str)]) -> Done {
-        let line = format!("--json {verb} s3://b/p --s3-endpoint {}", self.endpoint);
-        let mut command = place.command(&Vec::from_iter(line.split(' ')));
-        // No setting of the user may send a request elsewhere.
-        for (name, _) in std::env::vars_os() {
-            let upper = name.to_string_lossy().to_uppercase();
-            if upper.starts_with("AWS_") || upper.ends_with("_PROXY") {
-                command.env_remove(name);
-            }
-        }
-        command.env("AWS_ACCESS_KEY_ID", "id");
-        command.env("AWS_SECRET_ACCESS_KEY", "s3cr3t");
-        command.envs(variables.iter().copied());
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        Done::of(command.spawn().unwrap())
-    }
-}
-
-fn serve(
-    mut stream: &TcpStream,
-    objects: &mut HashMap<String, Vec<u8>>,
-    refuse: impl Fn(&str) -> Refusal,
-) -> io::Result<()> {
-    let mut reader = BufReader::new(stream);
-    let mut head = String::new();
-    while reader.read_line(&mut head)? > "\r\n".len() {}
-    let length = head
-        .lines()
-        .find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
-    reader.read_exact(&mut body)?;
-    let error = |code| format!("<Error><Code>{code}</Code></Error>").into_bytes();
-    let words: Vec<_> = head.split(' ').collect();
-    let (status, body) = match (refuse(&head), &words[..]) {
-        (Some((DISCONNECT, _)), _) => return Ok(()),
-        // As Garage answers a bulk delete.
-        (Some((200, code)), _) => {
-            let fields = format!("<Key>p/started.json</Key><Code>{code}</Code><Message/>");
-            (
-                200,
-                format!("<DeleteResult><Error>{fields}</Error></DeleteResult>").into(),
-            )
-        }
-        (Some((status, code)), _) => (status, error(code)),
-        (_, ["PUT", path, ..]) => {
-            objects.insert((*path).to_owned(), body);
-            (200, Vec::new())
-        }
-        (_, ["POST", ..]) => (200, DELETED.into()),
-        (_, [_, path, ..]) if path.contains('?') => (200, "<ListBucketResult/>".into()),
-        (_, [_, path, ..]) if objects.contains_key(*path) => (200, objects[*path].clone()),
-        _ => (404, error("NoSuchKey")),
-    };
-    let headers = format!(
-        "etag: e\r\nconnection: close\r\ncontent-length: {}",
-        body.len()
-    );
-    write!(stream, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n")?;
-    stream.write_all(if words[0] == "HEAD" { &[] } else { &body })
-}
-
-/// In place of a status: close the connection without a response.
-const DISCONNECT: u16 = 0;
-const DELETED: &str = "<DeleteResult><Deleted><Key>p/started.json</Key></Deleted></DeleteResult>";
 const TWO_ATTEMPTS: (&str, &str) = ("AWS_MAX_ATTEMPTS", "2");

@@ -43,7 +43,8 @@ fn finished_shards_of_a_stale_run_are_saved_again() {
             &format!("--json backup saved --shard {index}/2"),
         )
     };
-    shard(7, 1).expect(0);
+    let warnings = |done: Done| done.expect(0).object()["warnings"].to_string();
+    assert!(warnings(shard(7, 1)).contains("until every shard has run again"));
     refused(run(&dev, "--json backup verify saved"), 3, "a stale run");
     assert_eq!(shard(7, 0).expect(0).object()["resumed"], false);
     expect_current(&dev, "saved", "");

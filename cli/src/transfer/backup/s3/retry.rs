@@ -37,7 +37,7 @@ impl Retries {
         let default = RetryConfig::default();
         RetryConfig {
             max_retries: self.attempts_max.map_or(default.max_retries, |_| 0),
-            retry_timeout: RETRY_TIMEOUT,
+            retry_timeout: ATTEMPT_TIMEOUT,
             ..default
         }
     }
@@ -89,14 +89,16 @@ pub(crate) fn status(error: &Error) -> Option<u16> {
     rest.get(..3)?.parse().ok()
 }
 
-/// Whether the server's error document has this code.
+/// Whether the server's error document, or an entry in its reply to a bulk delete, has this code.
 pub(crate) fn has_code(error: &Error, code: &str) -> bool {
-    error.to_string().contains(&format!("<Code>{code}</Code>"))
+    let text = error.to_string();
+    text.contains(&format!("<Code>{code}</Code>")) || text.contains(&format!("(code: {code})"))
 }
 
-/// Whether the server reported a temporary failure.
+/// Whether the server reported a temporary failure. It may do so with status 200.
 pub(crate) fn is_busy(error: &Error) -> bool {
-    matches!(status(error), Some(408 | 429 | 500 | 502..=504)) || has_code(error, "RequestTimeout")
+    matches!(status(error), Some(408 | 429 | 500 | 502..=504))
+        || BUSY_CODES.iter().any(|code| has_code(error, code))
 }
 
 fn is_network_error(error: &Error) -> bool {
@@ -106,6 +108,14 @@ fn is_network_error(error: &Error) -> bool {
 
 /// An operation that has failed for this long is not attempted again.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+/// The retries within one attempt reuse its credentials, which may have only five minutes left.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(270);
+const BUSY_CODES: [&str; 4] = [
+    "InternalError",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+];
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

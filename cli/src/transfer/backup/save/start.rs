@@ -2,7 +2,7 @@
 
 use super::level::covers;
 use super::{Job, SaveArgs};
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::transfer::backup::base::Base;
 use crate::transfer::backup::complete::Backup;
@@ -14,6 +14,7 @@ use crate::transfer::backup::store::Store;
 use crate::transfer::backup::{damage, timestamp};
 use annulet::Level;
 use annulet::admin::View;
+use bytes::Bytes;
 
 /// A backup or a shard that is in progress.
 pub(super) struct Run {
@@ -25,8 +26,8 @@ pub(super) struct Run {
 
 pub(super) enum Opened {
     Running(Run),
-    /// An earlier run has finished the shard.
-    Finished(Store, Manifest),
+    /// An earlier run has finished the backup or the shard.
+    Finished(Backup),
 }
 
 impl Job<'_> {
@@ -55,16 +56,59 @@ impl Job<'_> {
         }
     }
 
-    pub(super) async fn open_whole(&self, wanted: Header, view: &View) -> Result<Run, Failure> {
+    pub(super) async fn open_whole(&self, wanted: Header, view: &View) -> Result<Opened, Failure> {
         let store = Store::open_for_writing(self.destination.clone())?;
         // A GET first: unlike a HEAD, it brings the reason if S3 refuses it.
         let found = store.read(STARTED, FILE_BYTES_MAX).await?;
         if store.size(MANIFEST).await?.is_some() {
-            if !(self.args.verify && has_just_failed(&store, &wanted).await) {
-                return Err(occupied(&store, "already holds a backup"));
-            }
-            return self.replace_corrupt(store, wanted).await;
+            return self.open_complete(store, wanted, view).await;
         }
+        let run = self.open_incomplete(store, found, wanted, view).await;
+        run.map(Opened::Running)
+    }
+
+    /// A job's retry verifies the recent backup that the job has saved, or replaces a corrupt one.
+    async fn open_complete(
+        &self,
+        store: Store,
+        wanted: Header,
+        view: &View,
+    ) -> Result<Opened, Failure> {
+        let refusal = occupied(&store, "already holds a backup");
+        if !self.args.verify {
+            return Err(refusal);
+        }
+        let backup = match Backup::read(&store, |_| true).await {
+            Ok(backup) => backup,
+            // The next retry may succeed, so this must not have the exit code of a refusal.
+            Err(failure) if failure.exit() == Exit::Failed => return Err(failure),
+            Err(_) => return Err(refusal),
+        };
+        let saved = &backup.contents;
+        if !saved.header.has_cluster_of(&wanted) || is_stale(saved.finished_at_ms) {
+            return Err(refusal);
+        }
+        if damage::is_recorded(&backup).await? {
+            let run = self.replace_corrupt(store, wanted).await;
+            return run.map(Opened::Running);
+        }
+        if saved.selection != self.transfer.selection.sorted()
+            || differing_flag(&saved.header, &wanted, self.args).is_some()
+            || (saved.buckets.iter()).any(|one| self.is_weaker(one.number, one.level, view))
+        {
+            return Err(refusal);
+        }
+        Ok(Opened::Finished(backup))
+    }
+
+    /// `found` is the contents of `started.json`.
+    async fn open_incomplete(
+        &self,
+        store: Store,
+        found: Option<Bytes>,
+        wanted: Header,
+        view: &View,
+    ) -> Result<Run, Failure> {
         let earlier = match found.as_deref().map(unseal::<Header>) {
             None => return begin(store, wanted).await,
             Some(Ok((_, earlier))) if earlier.shard.is_none() => earlier,
@@ -143,7 +187,11 @@ impl Job<'_> {
             let mut buckets = manifest.contents.buckets.iter();
             let is_weaker = buckets.any(|one| self.is_weaker(one.number, one.level, view));
             if is_planned && !is_weaker {
-                return Ok(Opened::Finished(store, manifest));
+                return Ok(Opened::Finished(Backup::of(
+                    &store,
+                    manifest,
+                    Some(shard.count),
+                )));
             }
             let root = Store::open(self.destination.clone())?;
             if plan::is_complete(&root).await? {
@@ -255,16 +303,6 @@ pub(super) fn superseded(store: &Store) -> Failure {
         "another process has started the backup in {store} again"
     ))
     .advise("wait for it, or run the same command again")
-}
-
-/// Whether a backup is corrupt, and so recent that a retry of its job may replace it.
-async fn has_just_failed(store: &Store, wanted: &Header) -> bool {
-    let Ok(backup) = Backup::read(store, |_| true).await else {
-        return false;
-    };
-    backup.contents.header.has_cluster_of(wanted)
-        && !is_stale(backup.contents.finished_at_ms)
-        && damage::is_recorded(&backup).await.unwrap_or(false)
 }
 
 async fn begin(store: Store, header: Header) -> Result<Run, Failure> {
