@@ -154,7 +154,8 @@ def test_backups_are_optional_and_their_pods_never_count_as_nodes(render):
     assert both.keys() - nodes.keys() == {"CronJob-backup"}
     assert nodes.items() < both.items()
     pod = both["CronJob-backup"]["spec"]["jobTemplate"]["spec"]["template"]
-    assert pod["spec"]["containers"][0]["args"] == ["backup", "s3://b/shop/$(JOB_NAME)", "--verify"]
+    destination = "s3://b/shop/$(JOB_NAME)-$(JOB_UID)"
+    assert pod["spec"]["containers"][0]["args"] == ["backup", destination, "--verify"]
     assert not nodes["Service"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
 
 

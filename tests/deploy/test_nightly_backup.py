@@ -90,7 +90,7 @@ class Machine:
             execute(shlex.split(command.removeprefix("-")), env)
         return done.returncode
 
-    def run_job(self, manifests, kind, name):
+    def run_job(self, manifests, kind, name, uid="1"):
         """Runs all pods of a Job of a CronJob at once."""
         job = manifests[kind]["spec"]["jobTemplate"]["spec"]
         pod = job["template"]["spec"]
@@ -105,6 +105,8 @@ class Machine:
                     value = variable["value"]
                 case {"fieldRef": {"fieldPath": "metadata.labels['job-name']"}}:
                     value = name
+                case {"fieldRef": {"fieldPath": "metadata.labels['controller-uid']"}}:
+                    value = uid
                 case {"configMapKeyRef": reference}:
                     assert reference["name"] == manifests["ConfigMap"]["metadata"]["name"]
                     assert reference["key"] in manifests["ConfigMap"]["data"]
@@ -193,7 +195,10 @@ def test_the_systemd_job_backs_up_reports_and_prunes(machine, tool):
     settings.write_text(working)
 
     assert machine.run_unit("2030-01-06") == 0
-    assert machine.run_unit("2030-01-06") == 2
+    # A retry verifies the same backup.
+    first = machine.backups()
+    assert machine.run_unit("2030-01-06") == 0
+    assert machine.backups() == first
     change(machine.nodes)
     started = int(time.time())
     assert machine.run_unit("2030-01-07") == 0
@@ -232,6 +237,11 @@ def test_the_systemd_job_reports_a_damaged_base_and_replaces_it(machine):
     saved = run(machine.nodes, "backup", "verify", str(root / "2030-01-07"))
     assert saved["base"] is None
 
+    # A failed pruning is reported, with the exit code that prevents a retry.
+    (root / "2030-01-06/manifest.json").write_text('{"format": "annulet-backup", "version": 99}')
+    assert machine.run_unit("2030-01-08") == 2
+    assert "\nannulet_backup_prune_failed 1\n" in metrics.read_text()
+
 
 def test_the_cronjobs_back_up_in_shards_and_prune(machine, render):
     (machine.root / "certs").symlink_to(machine.nodes.root / "certs")
@@ -248,21 +258,21 @@ def test_the_cronjobs_back_up_in_shards_and_prune(machine, render):
 
     machine.run_job(manifests, "CronJob-backup", "first-backup")
     change(machine.nodes)
-    # Kubernetes can run a pod twice.
-    for job in ("second", "third", "third"):
-        machine.run_job(manifests, "CronJob-backup", job)
+    # Kubernetes can run a pod twice, and a later Job can have the same name.
+    for uid in ("1", "2", "2"):
+        machine.run_job(manifests, "CronJob-backup", "again", uid)
     machine.run_job(manifests, "CronJob-prune", "prune")
     assert {name: (one["base"], one["shards"]) for name, one in machine.backups().items()} == {
-        "first-backup": (None, 4),
-        "second": ("first-backup", 4),
-        "third": ("first-backup", 4),
+        "first-backup-1": (None, 4),
+        "again-1": ("first-backup-1", 4),
+        "again-2": ("first-backup-1", 4),
     }
     flags += ["--set", "backup.keep=1ms"]
     machine.run_job(render({}, *flags), "CronJob-prune", "prune")
     assert len(machine.backups()) == 3
     machine.run_job(render({}, *flags, "--set", "backup.keepLast=0"), "CronJob-prune", "prune")
-    assert machine.backups().keys() == {"first-backup", "third"}
-    machine.drill("third")
+    assert machine.backups().keys() == {"first-backup-1", "again-2"}
+    machine.drill("again-2")
 
 
 @linux_only

@@ -94,7 +94,7 @@ gateway:
 # Backups to S3, by the CronJob NAME-backup. See docs/operations/nightly-backups.md.
 backup:
   enabled: false
-  # s3://BUCKET/PREFIX. Each backup is written below it, under the name of its Job.
+  # s3://BUCKET/PREFIX. Each backup is written below it, under the name and UID of its Job.
   destination: ""
   # In the time zone of the Kubernetes control plane.
   schedule: "0 2 * * *"

@@ -176,7 +176,9 @@ def test_no_write_is_lost_from_the_install_to_a_restore(current, tool, tmp_path)
             lose_volumes(operator, 0, 1, 2)
             assert operator.settled_members().isdisjoint(members)
             operator.env["AWS_ENDPOINT_URL"] = endpoint
-            operator.shell("annulet restore s3://backups/shop/first-backup --identity identity.txt")
+            listed = operator.shell("annulet backup list s3://backups/shop")
+            (name,) = re.findall(r"(?m)^first-backup-\S+", listed)
+            operator.shell(f"annulet restore s3://backups/shop/{name} --identity identity.txt")
 
             # Neither the client nor the gateways were restarted.
             def follows():

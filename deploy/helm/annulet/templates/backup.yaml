@@ -73,7 +73,8 @@ spec:
                 - backup
                 {{- if $isBackup }}
                 # Unlike the date, the Job's name is the same for every shard and every retry.
-                - {{ printf "%s/$(JOB_NAME)" $root | quote }}
+                # With its UID, a later Job of that name does not resume this one's backup.
+                - {{ printf "%s/$(JOB_NAME)-$(JOB_UID)" $root | quote }}
                 {{- if gt $shards 1 }}
                 - --shard=$(JOB_COMPLETION_INDEX)/{{ $shards }}
                 # If a late pod started the backup again, the finished pods would not run again,
@@ -114,6 +115,10 @@ spec:
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.labels['job-name']
+                - name: JOB_UID
+                  valueFrom:
+                    fieldRef:
+                      fieldPath: metadata.labels['controller-uid']
                 - name: ANNULET_SEEDS
                   valueFrom:
                     configMapKeyRef:
