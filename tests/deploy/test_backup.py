@@ -135,7 +135,7 @@ def test_a_killed_backup_and_a_killed_restore_resume(source, s3, expected, new_c
         # What a run leaves when it is killed between the siblings of a key.
         key = min(expected["carts"][1].keys() - partial["carts"][1].keys())
         with connect(source) as original:
-            client.bucket("carts").put(key, original.bucket("carts").get(key).value)
+            client.bucket("carts").put(key, original.bucket("carts").get(key).siblings[0])
     with stalling_proxy(s3, 8 * MIB) as (url, _):
         restored = run(target, "restore", location, endpoint=url)
     assert restored["resumed"]
