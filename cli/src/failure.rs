@@ -217,6 +217,8 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
             "the write may have been applied: read the key before you retry"
         }
         ErrorKind::Conflict => "read the key again and retry if the write still applies",
+        // The node's message has its own advice.
+        ErrorKind::Unavailable if annulet::admin::founding::is_awaited(error) => return None,
         ErrorKind::Unavailable if error.reason() == Some(Reason::Unreachable) => {
             "start the nodes, or check the network and the profile, and then retry"
         }

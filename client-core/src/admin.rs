@@ -50,6 +50,8 @@ mod clear;
 mod clocks;
 mod compact;
 mod features;
+#[doc(hidden)]
+pub mod founding;
 mod members;
 mod metrics;
 mod moves;

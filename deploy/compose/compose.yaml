@@ -5,7 +5,7 @@
 #   chmod 700 cluster && chmod -R a+rX cluster/servers
 #   echo "ANNULET_VERSION=$(annulet --version | cut -d ' ' -f 2)" >.env
 #
-# See docs/operations/containers.md.
+# The nodes then wait for `annulet cluster found`. See docs/operations/containers.md.
 name: annulet
 
 x-container: &container

@@ -5,6 +5,7 @@ pub mod size;
 
 use crate::access::{IDENTITIES_MAX, Identity};
 use crate::disk::Bounds;
+use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_replica::fair::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
@@ -37,8 +38,8 @@ pub struct Config {
     #[serde(default)]
     pub cluster: Option<PathBuf>,
     /// The advertised addresses of the cluster's nodes. A node without data joins through them, in
-    /// place of any member at its own address. It founds a cluster only with all of them, and only
-    /// if none has data.
+    /// place of any member at its own address. It founds a cluster only with all of them, if none
+    /// has data, and while `annulet cluster found` runs.
     #[serde(default)]
     pub peers: Vec<String>,
     /// Addresses of running nodes through which to join. A node that has data uses them only to
@@ -568,6 +569,11 @@ impl Config {
             key: self.key.clone(),
         }
     }
+}
+
+/// The least `limits.message_bytes` for a cluster's value limit: two of the largest requests.
+pub fn message_bytes_min(value_bytes_max: u32) -> usize {
+    2 * request_bytes_max(value_bytes_max as usize)
 }
 
 /// Whether it has the form `host:port`.

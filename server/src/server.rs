@@ -3,19 +3,19 @@
 use crate::background::{self, Background};
 use crate::budget::Budget;
 use crate::clock;
-use crate::config::Config;
+use crate::config::{Config, message_bytes_min};
 use crate::delegate::Delegate;
 use crate::descriptors;
 use crate::disk::Disk;
 use crate::error::{DirectoryError, ServerError};
 use crate::http::accept;
-use crate::metadata::first_view::FirstView;
+use crate::metadata::first_view::{self, FirstView};
 use crate::metadata::founding::Notice;
 use crate::metadata::membership::{self, Membership};
 use crate::metadata::{self, Ended, Metadata};
 use crate::meters::Meters;
 use crate::metrics::Metrics;
-use crate::peers::incarnation::KnownIncarnations;
+use crate::peers::incarnation::{KnownIncarnations, check_not_stray};
 use crate::peers::link::Links;
 use crate::peers::{self, Peers};
 use crate::pipeline::ranges::Ranges;
@@ -28,7 +28,6 @@ use crate::storage::identity::{DataDirectory, Identity, Owner, Suspicion};
 use crate::storage::open::open;
 use crate::storage::wrap::Plain;
 use crate::tls::{Reload, Tls};
-use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
@@ -112,6 +111,7 @@ impl Server {
         open: impl FnOnce(&Config, Owner) -> Result<OpenedStore, DirectoryError>,
     ) -> Result<Self, ServerError> {
         config.validate().map_err(ServerError::Config)?;
+        check_not_stray(&config.data)?;
         let first = FirstView::of(&config)?;
         if let FirstView::File(view, ..) = &first {
             check_memory(&config, view)?;
@@ -155,7 +155,7 @@ impl Server {
             pipeline: Pipeline::start(parts, &config.limits)?,
             peers: Peers::new(node, &config.limits),
             links: Links::new(Arc::clone(&tls)),
-            known: KnownIncarnations::new(node, marks),
+            known: KnownIncarnations::new(node, marks, config.data),
             membership,
             background: Background::new(&config.limits),
             delegate: Delegate::new(),
@@ -473,6 +473,7 @@ async fn load_log(
     };
     let log = open_log(engine, node, file, earlier)?;
     check_memory(config, log.view())?;
+    first_view::warn_of_differences(config, log.view(), node);
     Ok(log)
 }
 
@@ -514,7 +515,7 @@ fn open_log(
 fn check_memory(config: &Config, view: &View) -> Result<(), ServerError> {
     let is = config.limits.message_bytes;
     let values = view.value_bytes_max;
-    let least = 2 * request_bytes_max(values as usize);
+    let least = message_bytes_min(values);
     if is < least {
         Err(ServerError::Config(format!(
             "limits.message_bytes is {is}; with values of up to {values} bytes it must be at \

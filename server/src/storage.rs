@@ -8,6 +8,7 @@ pub mod identity;
 pub(crate) mod open;
 pub(crate) mod read_ahead;
 pub mod rocks;
+pub(crate) mod stray;
 mod wal;
 pub(crate) mod wrap;
 

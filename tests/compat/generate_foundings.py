@@ -28,7 +28,12 @@ def generate(build: Build, work: Path, fixture: Path) -> None:
 def with_peers(cluster: Cluster) -> None:
     for node in NODES:
         set_source(cluster, node, f"peers = {json.dumps([*cluster.addresses.values()])}")
-    cluster.start(*NODES)
+        cluster.launch(node, cluster.build)
+    # Up to 0.7.0, the nodes found the cluster by themselves.
+    if cluster.build.has_command("cluster", "found"):
+        cluster.cli("cluster", "found")
+    for node in NODES:
+        cluster.await_ready(node)
 
 
 def with_bootstrap(cluster: Cluster) -> None:

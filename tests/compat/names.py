@@ -82,7 +82,7 @@ def rust(build: Build) -> Iterator[str]:
         found = re.findall(r"(?m)^pub (?:mod|struct|enum|trait|type|const|fn) (\w+)", code)
         for use in re.findall(r"(?m)^pub use ([^;]+;)", code):
             found += re.findall(r"(\w+)\s*[,;}]", use)
-        unstable = ("core", "facade", "stop")
+        unstable = ("core", "facade", "founding", "stop")
         yield from (f"{prefix}::{item}" for item in found if item not in unstable)
 
 

@@ -94,6 +94,10 @@ def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp
         nodes = [container(service, name, engine) for name, service in first.items()]
         for node in reversed(nodes):
             engine.start(node)
+        guide = (ROOT / "docs/operations/containers.md").read_text()
+        before, founding, _ = guide.partition("annulet cluster found\n")
+        assert "up --detach --wait" not in before, "no node is healthy before the founding"
+        cli(*founding.split()[1:])
         ids = member_ids(cli(*wait_arguments(3)))
         cli("put", "k", "v")
 

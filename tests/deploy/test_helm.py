@@ -116,6 +116,17 @@ def test_the_manifests_are_valid_and_no_pod_waits_for_another(render, current):
     assert pod_spec(manifests)["containers"][0]["image"] == f"annulet:{version}"
 
 
+def test_only_an_install_founds_and_helm_need_not_wait_for_a_hook(render, tool):
+    manifests = render({})
+    job = manifests.pop("Job-found")
+    assert "annotations" not in job["metadata"]
+    labels = job["spec"]["template"]["metadata"]["labels"]
+    assert not manifests["Service"]["spec"]["selector"].items() <= labels.items()
+    assert render({"foundAtInstall": False}) == manifests
+    upgrade = execute([tool("helm"), "template", "annulet", CHART, "--is-upgrade"]).stdout
+    assert "kind: StatefulSet" in upgrade and "kind: Job" not in upgrade
+
+
 def test_every_value_renders(render):
     manifests = render(EVERY_VALUE)
     env = {one["name"]: one.get("value") for one in pod_spec(manifests)["containers"][0]["env"]}
@@ -211,6 +222,7 @@ def test_a_larger_volume_changes_only_the_claim_template(render):
     [
         "settings.bootstrap=true",
         "replicas=0",
+        "foundAtInstall=no",
         "readinessDelaySeconds=0",
         "gateway.databases.x=b",
         "backup.enabled=true",
@@ -277,6 +289,21 @@ class Kubelet:
         }
         return Container(f"{GATEWAY}:7480", container["args"], env, mounts)
 
+    def run_job(self):
+        """Runs the Job of an install until it has founded the cluster."""
+        spec = self.manifests["Job-found"]["spec"]["template"]["spec"]
+        (container,), (volume,) = spec["containers"], spec["volumes"]
+        (mount,) = container["volumeMounts"]
+        assert mount["name"] == volume["name"]
+        env = {one["name"]: one["value"] for one in container["env"]}
+        mounts = {mount["mountPath"]: self.engine.root / volume["secret"]["secretName"]}
+        self.engine.exec(Container("found:0", [], env, mounts), *container["args"])
+
+    def install(self):
+        self.start(0, 1, 2)
+        self.run_job()
+        self.exec(*wait_arguments(3))
+
     def volume(self, number) -> Path:
         return self.pod(number).mounts["/var/lib/annulet"]
 
@@ -296,9 +323,9 @@ class Kubelet:
         for number in numbers:
             wait_for("readiness", lambda number=number: self.passes(number, "readinessProbe"))
 
-    def await_waiting(self, number):
+    def await_waiting(self, number, reason="is unreachable"):
         log = self.engine.log(self.pod(number))
-        wait_for("a reason in the log", lambda: "is unreachable" in log.read_text())
+        wait_for("a reason in the log", lambda: reason in log.read_text())
         assert self.passes(number, "livenessProbe")
         assert not self.passes(number, "readinessProbe")
 
@@ -328,6 +355,7 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
     kubelet.start(1, 0)
     kubelet.await_waiting(0)
     kubelet.start(2)
+    kubelet.run_job()
     kubelet.await_ready(0, 1, 2)
     ids = member_ids(kubelet.exec(*wait_arguments(3)))
     kubelet.exec("put", "k", "v")
@@ -362,10 +390,24 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
         assert kubelet.exec("get", key, "--level", "all") == "v"
 
 
+def test_pods_that_lose_all_volumes_wait_for_the_command_of_the_manual(kubelet):
+    kubelet.install()
+    kubelet.exec("put", "k", "v")
+    for number in range(3):
+        kubelet.engine.kill(kubelet.pod(number))
+        shutil.rmtree(kubelet.volume(number))
+        kubelet.engine.log(kubelet.pod(number)).unlink()
+    kubelet.start(0, 1, 2)
+    kubelet.await_waiting(0, "none of them is asked to found a cluster")
+    page = (ROOT / "docs/operations/kubernetes.md").read_text()
+    kubelet.exec(*re.findall(r"exec annulet-0 -- annulet (cluster found)\n", page)[0].split())
+    kubelet.await_ready(0, 1, 2)
+    assert kubelet.exec("scan", "--keys") == ""
+
+
 def test_the_gateway_serves_redis_with_the_secrets_of_the_manual(kubelet, render):
     engine, root = kubelet.engine, kubelet.engine.root
-    kubelet.start(0, 1, 2)
-    kubelet.exec(*wait_arguments(3))
+    kubelet.install()
     seed = engine.local[kubelet.pod(0).address]
     engine.build.run("cert", "admin", "alice", "--seed", seed, "--dir", root / "certs")
     create = ["bucket", "create", "sessions", "--mode", "strong"]
@@ -391,8 +433,7 @@ def test_successive_evictions_keep_the_quorum_for_a_client_with_a_dns_cache(kube
     """Each pod is evicted as soon as the previous one is ready. The delays are simulated."""
     engine = kubelet.engine
     # The cluster forms while no pod is ready yet.
-    kubelet.start(0, 1, 2)
-    kubelet.exec(*wait_arguments(3))
+    kubelet.install()
     former_address = engine.local[kubelet.pod(4).address]
     grace_seconds = pod_spec(kubelet.manifests)["terminationGracePeriodSeconds"]
     now, cached_until = 0, {}
@@ -411,8 +452,7 @@ def test_successive_evictions_keep_the_quorum_for_a_client_with_a_dns_cache(kube
 
 
 def test_overlapping_rollouts_stop_one_pod_at_a_time_with_the_default_values(kubelet):
-    kubelet.start(0, 1, 2)
-    kubelet.exec(*wait_arguments(3))
+    kubelet.install()
     with ThreadPoolExecutor() as pool:
         deletions = {pool.submit(kubelet.delete, number): number for number in [1, 2]}
         for deletion in as_completed(deletions):
@@ -426,8 +466,7 @@ def test_overlapping_rollouts_stop_one_pod_at_a_time_with_the_default_values(kub
 def test_an_uninstall_ends_when_the_hooks_have_waited_their_time(kubelet, render):
     short = {"stopWaitSeconds": 8, "readinessDelaySeconds": 1}
     kubelet.manifests = render(short | {"settings": {"limits": SMALL_DISK}})
-    kubelet.start(0, 1, 2)
-    kubelet.exec(*wait_arguments(3))
+    kubelet.install()
     with ThreadPoolExecutor() as pool:
         assert sorted(pool.map(kubelet.delete, range(3))) == [False, False, True]
     assert kubelet.engine.processes == {}

@@ -157,6 +157,9 @@ class Build:
         """Runs the CLI and checks its exit code, unless `code` is None."""
         return execute(self.command(*args), self.env(profile), code)
 
+    def has_command(self, *words: str) -> bool:
+        return self.run("help", *words, code=None).returncode == 0
+
     def script(self, name: str, *args: object, timeout: float = 2 * PATIENCE) -> str:
         """Runs a script of tests/compat with this build's Python package."""
         command = [sys.executable, str(COMPAT / name), *map(str, args)]

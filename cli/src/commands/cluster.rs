@@ -1,6 +1,7 @@
-//! `annulet cluster`: status, rebalancing, repair, recovery and cluster-wide settings.
+//! `annulet cluster`: founding, status, rebalancing, repair, recovery and cluster-wide settings.
 
 mod apply;
+mod found;
 #[cfg(test)]
 mod guide;
 mod hints;
@@ -20,6 +21,10 @@ use clap::Subcommand;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
+    /// Let nodes without data found a new, empty cluster, and wait until it serves (requires an
+    /// admin or a peer certificate)
+    #[command(after_help = found::HELP)]
+    Found(found::FoundArgs),
     /// Show node status, data distribution, repair lag and rebalance progress
     Status(status::StatusArgs),
     /// Preview the rebalance that a change would cause, without applying it. Without flags, show
@@ -57,8 +62,9 @@ impl ClusterCommand {
         match self {
             Self::Apply(_) | Self::Set(_) | Self::Repair(_) | Self::Recover(_) => true,
             Self::Hints(args) => args.has_action(),
-            // `trust-clocks` prints only after its change is complete.
-            Self::Status(_) | Self::Plan(_) | Self::Workers(_) | Self::TrustClocks(_) => false,
+            Self::Status(_) | Self::Plan(_) | Self::Workers(_) => false,
+            // These print only after their change is complete.
+            Self::Found(_) | Self::TrustClocks(_) => false,
         }
     }
 }
@@ -72,9 +78,13 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
     {
         return wait::run(args, common).await;
     }
+    if let ClusterCommand::Found(args) = &command {
+        return found::run(args, common).await;
+    }
     let changes = command.makes_changes();
     let client = connect::client(common).await?;
     let result = match command {
+        ClusterCommand::Found(_) => unreachable!("it runs without a connection"),
         ClusterCommand::Status(args) => status::run(&client, &args, common.json).await,
         ClusterCommand::Plan(args) => plan::run(&client, &args, common.json).await,
         ClusterCommand::Apply(args) => apply::run(&client, &args, common.json).await,

@@ -1,5 +1,6 @@
 //! `annulet init`: the CA, one bundle per node and an admin profile.
 
+mod earlier;
 mod host;
 
 use super::cert::{load_authority, write_pair};
@@ -7,11 +8,11 @@ use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::files::{self, Access};
 use crate::pki::{Authority, Issued, Request, Role};
-use crate::{output, seeds};
+use crate::{output, seeds, units};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::regions;
-use annulet_server::Config;
-use annulet_server::config::PEERS_MAX;
+use annulet_server::config::{PEERS_MAX, message_bytes_min};
+use annulet_server::{Config, Limits};
 use host::Host;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -45,6 +46,10 @@ pub(crate) struct InitArgs {
     /// A node's share of the data, relative to the others; can be repeated [default: 1]
     #[arg(long, value_name = "HOST=N", value_parser = assignment::<NonZeroU32>)]
     capacity: Vec<(Host, NonZeroU32)>,
+    /// Largest value that the cluster stores, up to 64MiB. It cannot be changed after the founding
+    /// [default: 16MiB]
+    #[arg(long, value_name = "SIZE", conflicts_with = "add", value_parser = value_limit)]
+    value_bytes_max: Option<u32>,
 }
 
 /// The files of one node.
@@ -82,11 +87,12 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
     };
     // A node that is not in the list can still join through it.
     peers.truncate(PEERS_MAX);
-    let earlier = earlier_data(&args.dir, &known);
+    let earlier = earlier::newest(&args.dir, &known);
+    let value_bytes_max = args.value_bytes_max.or(earlier.value_bytes_max);
     // Nothing is written until all input has proved valid.
     let bundles = args.hosts.iter().map(|host| {
-        let data = args.data_of(host, earlier.as_deref(), &peers);
-        bundle(args, host, data, &peers, &authority)
+        let data = args.data_of(host, earlier.data.as_deref(), &peers);
+        bundle(args, host, data, value_bytes_max, &peers, &authority)
     });
     let bundles = bundles.collect::<Result<Vec<_>, _>>()?;
     if let Some(ca) = &new_ca {
@@ -94,7 +100,7 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
         write_admin(&args.dir, &peers, &authority)?;
     }
     let ca = files::read_text(&certs.join("ca.pem"))?;
-    let updated = update_peers(&args.dir, &known, &peers)?;
+    let has_updated = earlier::update_peers(&args.dir, &known, &peers)?;
     for bundle in &bundles {
         write_pair(&bundle.directory, "node", &bundle.issued, false)?;
         for (name, text) in [("ca.pem", &ca), (CONFIG, &bundle.config)] {
@@ -110,7 +116,7 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
     if common.json {
         report_json(args, authority.cluster(), &bundles)?;
     } else {
-        report(args, &bundles, &peers, nodes, &updated)?;
+        report(args, &bundles, &peers, nodes, has_updated)?;
         region_advice(args).inspect(|advice| output::note(advice));
     }
     Ok(Exit::Done)
@@ -206,6 +212,10 @@ fn assignment<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<(Host, T
     ))
 }
 
+fn value_limit(text: &str) -> Result<u32, String> {
+    u32::try_from(units::size(text)?).map_err(|_| "the most is 64MiB".to_owned())
+}
+
 fn value_for<'a, T>(assignments: &'a [(Host, T)], host: &Host) -> Option<&'a T> {
     let last = assignments.iter().rfind(|(named, _)| named == host);
     last.map(|(_, value)| value)
@@ -235,20 +245,11 @@ fn read_seeds(certs: &Path) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// The data directory of the newest bundle that has not been moved away.
-fn earlier_data(dir: &Path, known: &[String]) -> Option<String> {
-    known.iter().rev().find_map(|address| {
-        let name = address.parse::<Host>().ok()?.name();
-        let text = files::read_text(&dir.join("servers").join(name).join(CONFIG)).ok()?;
-        let settings: toml::Table = text.parse().ok()?;
-        Some(settings.get("data")?.as_str()?.to_owned())
-    })
-}
-
 fn bundle(
     args: &InitArgs,
     host: &Host,
     data: String,
+    value_bytes_max: Option<u32>,
     peers: &[String],
     authority: &Authority,
 ) -> Result<Bundle, Failure> {
@@ -270,6 +271,7 @@ fn bundle(
         ("zone", value_for(&args.zone, host).map(text)),
         ("region", value_for(&args.region, host).map(text)),
         ("capacity", capacity.map(|capacity| capacity.get().into())),
+        ("value_bytes_max", value_bytes_max.map(Value::from)),
         ("ca", Some("ca.pem".into())),
         ("cert", Some("node.pem".into())),
         ("key", Some("node.key".into())),
@@ -277,7 +279,11 @@ fn bundle(
     let lines = settings
         .into_iter()
         .filter_map(|(key, value)| Some(line(key, value?)));
-    let config: String = lines.collect();
+    let mut config: String = lines.collect();
+    let memory = value_bytes_max.map(message_bytes_min);
+    if let Some(bytes) = memory.filter(|bytes| *bytes > Limits::default().message_bytes) {
+        config += &format!("\n[limits]\nmessage_bytes = {bytes}\n");
+    }
     Config::parse(&config).map_err(|why| Failure::usage(format!("node `{host}`: {why}")))?;
     name.truncate(COMMON_NAME_BYTES_MAX);
     let issued = authority.issue(&Request {
@@ -316,28 +322,6 @@ fn write_admin(dir: &Path, seeds: &[String], authority: &Authority) -> Result<()
     files::write_new(&dir.join(PROFILE), &lines.concat(), Access::Public, false)
 }
 
-/// Extends `peers` in the bundles that have the list as it was written, and leaves all other lines
-/// alone. Returns the files that changed.
-fn update_peers(dir: &Path, known: &[String], peers: &[String]) -> Result<Vec<PathBuf>, Failure> {
-    let old = line("peers", known.to_vec());
-    let new = line("peers", peers.to_vec());
-    let mut updated = Vec::new();
-    for host in known
-        .iter()
-        .filter_map(|address| address.parse::<Host>().ok())
-    {
-        let path = dir.join("servers").join(host.name()).join(CONFIG);
-        // The operator may have moved the bundle to its node.
-        let text = files::read_text(&path).unwrap_or_default();
-        let changed = text.replacen(old.trim_end(), new.trim_end(), 1);
-        if changed != text {
-            files::write_new(&path, &changed, Access::Public, true)?;
-            updated.push(path);
-        }
-    }
-    Ok(updated)
-}
-
 fn report_json(args: &InitArgs, cluster: ClusterId, bundles: &[Bundle]) -> Result<(), Failure> {
     let servers = bundles.iter().map(|bundle| {
         let config = bundle.directory.join(CONFIG);
@@ -355,7 +339,7 @@ fn report(
     bundles: &[Bundle],
     peers: &[String],
     nodes: usize,
-    updated: &[PathBuf],
+    has_updated: bool,
 ) -> Result<(), Failure> {
     let mut rows = vec![
         ["NODE", "BUNDLE", "DATA DIRECTORY"]
@@ -379,23 +363,22 @@ fn report(
             "/etc/annulet",
         )
     };
-    let caveat = if args.add {
-        " (lower --nodes by any that have left)"
+    let annulet = format!("annulet --profile {}", args.dir.join(PROFILE).display());
+    let then = if args.add {
+        "wait for the cluster (lower --nodes by any that have left):".to_owned()
     } else {
-        ""
+        format!("found the cluster, and wait for it:\n  {annulet} cluster found")
     };
     output::line(&format!(
-        "\n{start} the nodes in any order:\n  annulet serve --config {bundle}/{CONFIG}\nThen wait \
-         for the cluster{caveat}:\n  annulet --profile {} cluster status --wait --nodes \
-         {nodes}\nKeep {} private, and back it up.",
-        args.dir.join(PROFILE).display(),
+        "\n{start} the nodes in any order:\n  annulet serve --config {bundle}/{CONFIG}\nThen \
+         {then}\n  {annulet} cluster status --wait --nodes {nodes}\nKeep {} private, and back it \
+         up.",
         args.dir.join("certs/ca.key").display(),
     ))?;
-    if !updated.is_empty() {
+    if has_updated {
         output::line(&format!(
             "The earlier bundles now list the new nodes in `peers`. Copy their {CONFIG} too, so \
-             that those nodes\ncannot found a second cluster if all of them lose their data. No \
-             restart is needed."
+             that those nodes\nfind the cluster if all of them lose their data. No restart is needed."
         ))?;
     }
     let mut pairs = args.hosts.iter().zip(bundles);

@@ -38,7 +38,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "FILE", group = "membership")]
     cluster: Option<PathBuf>,
     /// Advertised addresses of all nodes, identical on every node. A node without data joins their
-    /// cluster, or founds it with them if all are up and none has data
+    /// cluster. If none has data, they wait for `annulet cluster found`
     #[arg(long, value_name = "ADDR", value_delimiter = ',', group = "membership")]
     peers: Vec<String>,
     /// Join the cluster through the node at this address; multiple addresses are tried in order. A

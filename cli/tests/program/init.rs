@@ -1,6 +1,7 @@
 //! `annulet init`, and how the nodes that it configures found, join and rejoin their cluster.
 
 mod expiry;
+mod founding;
 mod lost_disks;
 mod regions;
 mod service;
@@ -10,9 +11,11 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 use std::process::Command;
 
 const FOUNDS: &str = "founding the cluster";
+const UNPERMITTED: &str = "none of them is asked to found a cluster";
 
 /// Nodes of `annulet init`. They are numbered by address, so the first one founds the cluster.
 struct Servers {
@@ -32,8 +35,25 @@ impl Servers {
             configs: Vec::new(),
             place,
         };
-        servers.init(count, &[]);
+        if count > 0 {
+            servers.init(count, &[]);
+        }
         servers
+    }
+
+    /// Three running nodes that hold a value.
+    fn with_value() -> (Self, Vec<String>) {
+        let mut servers = Self::new(3);
+        servers.start(&[0, 1, 2]);
+        let ids = servers.found();
+        servers.run(&["put", "k", "v", "--level", "all"]).expect(0);
+        (servers, ids)
+    }
+
+    fn data(&self, server: usize) -> PathBuf {
+        self.place
+            .path(&self.configs[server])
+            .with_file_name("data")
     }
 
     fn init(&mut self, count: usize, flags: &[&str]) {
@@ -79,11 +99,7 @@ impl Servers {
     fn lose_disks(&mut self, servers: &[usize]) {
         self.kill(servers);
         for &server in servers {
-            let data = self
-                .place
-                .path(&self.configs[server])
-                .with_file_name("data");
-            std::fs::remove_dir_all(data).unwrap();
+            std::fs::remove_dir_all(self.data(server)).unwrap();
         }
     }
 
@@ -103,6 +119,31 @@ impl Servers {
 
     fn run(&self, args: &[&str]) -> Done {
         self.place.run(args)
+    }
+
+    /// A command as a pod runs it: with a node's certificate, and this seed only.
+    fn in_pod(&self, args: &[&str], seed: &str) -> Command {
+        let mut command = self.place.command(args);
+        let bundle = self.place.path(&self.configs[0]);
+        command
+            .env_remove("ANNULET_PROFILE")
+            .env("ANNULET_SEEDS", seed)
+            .env("ANNULET_CA", bundle.with_file_name("ca.pem"))
+            .env("ANNULET_CERT", bundle.with_file_name("node.pem"))
+            .env("ANNULET_KEY", bundle.with_file_name("node.key"));
+        command
+    }
+
+    /// Runs `annulet cluster found` until the result is dropped, or the cluster serves.
+    fn start_founding(&self) -> Running {
+        Running::start(self.place.command(&["cluster", "found", "--json"]))
+    }
+
+    /// Founds the cluster, and returns the ids of its nodes once it is healthy.
+    #[track_caller]
+    fn found(&self) -> Vec<String> {
+        self.run(&["cluster", "found", "--timeout=150"]).expect(0);
+        self.await_healthy()
     }
 
     /// Waits until the cluster is healthy with all nodes, and returns their ids.
@@ -195,6 +236,7 @@ fn init_writes_nothing_if_its_input_is_invalid() {
         (&["a", "--zone", "b=z"], "not one of the nodes"),
         (&["a", "b", "--region", "a=eu"], "`b:7400` has no region"),
         (&["a", "--capacity", "a=0"], "--capacity"),
+        (&["a", "--value-bytes-max=65MiB"], "1 to 67108864"),
         (&["a", "--add"], "that `annulet init` wrote"),
     ] {
         let done = place.run(&[&["init"], args].concat()).expect(2);
@@ -208,6 +250,7 @@ fn nodes_form_one_cluster_once_all_have_started() {
     let mut servers = Servers::new(3);
     let wait = ["cluster", "status", "--json", "--wait", "--timeout"];
     let waiting = Running::start(servers.place.command(&[&wait[..], &["60"]].concat()));
+    let founding = servers.start_founding();
     servers.start(&[2, 0]);
     servers.await_log(0, &format!("`{}` is unreachable", servers.addresses[1]));
     let early = servers.run(&[&wait[..], &["500ms"]].concat()).expect(3);
@@ -215,7 +258,7 @@ fn nodes_form_one_cluster_once_all_have_started() {
     servers.kill(&[0]);
     servers.start(&[1, 0]);
     let status: Value = serde_json::from_str(&waiting.line().unwrap()).unwrap();
-    assert_eq!(waiting.ended(), 0);
+    assert_eq!([waiting.ended(), founding.ended()], [0, 0]);
     assert_eq!(status["keepers"].as_array().unwrap().len(), 3);
     assert_eq!(status["epoch"], 1);
     servers.run(&["put", "k", "v", "--level", "all"]).expect(0);
@@ -248,6 +291,7 @@ fn node_can_be_configured_by_environment_variables_alone() {
         command.env(format!("ANNULET_SERVER_{name}"), value);
     }
     let _running = Running::start(command);
+    servers.found();
     let status = servers.run(&["cluster", "status", "--json", "--wait", "--timeout=60"]);
     let member = &status.expect(0).object()["members"][0];
     assert_eq!(
@@ -270,7 +314,7 @@ fn flags_complete_and_override_the_file_and_the_environment() {
         .args(["--capacity", "4"])
         .env("ANNULET_SERVER_CAPACITY", "3");
     servers.running[0] = Some(Running::start(command));
-    servers.await_healthy();
+    servers.found();
     let status = servers.run(&["cluster", "status", "--json"]).object();
     assert_eq!(status["members"][0]["capacity"], 4);
     assert_eq!(status["members"][0]["region"], "file");
@@ -279,20 +323,20 @@ fn flags_complete_and_override_the_file_and_the_environment() {
 }
 
 #[test]
-fn waiting_for_nodes_that_are_stopped_or_starting_is_not_reported_as_an_error() {
+fn waiting_for_the_status_tells_stopped_nodes_from_nodes_without_data() {
     let mut servers = Servers::new(2);
-    let expected = format!("waiting for {} to start", servers.addresses.join(", "));
-    let check = |servers: &Servers| {
+    let stopped = format!("waiting for {} to start", servers.addresses.join(", "));
+    let check = |servers: &Servers, expected: &str| {
         let notes = servers.place.path("notes");
         let mut command = servers.place.command(&["cluster", "status", "--wait"]);
         command.stderr(File::create(&notes).unwrap());
         let _waiting = Running::start(command);
-        wait_until(|| std::fs::read_to_string(&notes).unwrap().contains(&expected));
+        wait_until(|| std::fs::read_to_string(&notes).unwrap().contains(expected));
     };
-    check(&servers);
+    check(&servers, &stopped);
     servers.start(&[1]);
     servers.await_log(1, "is unreachable");
-    check(&servers);
+    check(&servers, "run `annulet cluster found`");
 }
 
 #[test]
@@ -301,6 +345,7 @@ fn long_tier_a_founder_that_crashes_before_its_peers_have_the_view_leaves_one_cl
     for loses_disk in [false, true] {
         let mut servers = Servers::new(3);
         servers.start(&[0]);
+        let _founding = servers.start_founding();
         // With so little memory, these two exit between fetching the view and storing it.
         let others = [1, 2].map(|server| {
             let mut command = servers.command(server);

@@ -124,6 +124,7 @@ impl Shared {
                 self.install_first(fetched);
                 return Ok(());
             }
+            Err(error) if views::is_awaited(&error) => error.with_reason(Reason::Unreachable),
             Err(error) if error.kind() == ErrorKind::Unavailable => unreachable(error.message()),
             Err(error) => error,
         };

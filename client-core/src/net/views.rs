@@ -7,9 +7,9 @@ use super::transport::Transport;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
+use annulet_protocol::{codec, founding};
 use annulet_ring::metadata;
 use annulet_ring::peers::overlay::SMALL_MAX;
 use std::net::SocketAddr;
@@ -135,17 +135,26 @@ pub(crate) async fn fetch(
                     let why = format!("a node is still at epoch {}", fetched.view.epoch);
                     last = Error::new(ErrorKind::Unavailable, why);
                 }
-                // Keep `Unauthorized`: it comes from one node only, but explains more.
-                Some(Ok(Err(_))) if last.kind() == ErrorKind::Unauthorized => {}
-                Some(Ok(Err(error))) => last = error.unwrap_or(last),
+                Some(Ok(Err(Some(error)))) if rank(&error) >= rank(&last) => last = error,
                 Some(Err(panic)) => last = Error::new(ErrorKind::Internal, panic.to_string()),
-                None => {}
+                Some(Ok(Err(_))) | None => {}
             },
             // Even with no node left to ask, because a lookup may yet bring addresses.
             () = quiet(asker.arrives.subscribe(), patience, STALLED_AFTER) => {}
             ended = &mut over => return Err(timed_out(last, limit, ended.is_err())),
         }
     }
+}
+
+/// How much a node's failure explains, although it may come from that node only.
+fn rank(error: &Error) -> (bool, bool) {
+    (error.kind() == ErrorKind::Unauthorized, is_awaited(error))
+}
+
+/// Whether the error is the refusal of a node that has no data.
+#[doc(hidden)]
+pub fn is_awaited(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable && error.message().contains(founding::AWAITED)
 }
 
 /// The error of a fetch whose time is up. `last` is the latest failure of a node.

@@ -19,7 +19,7 @@
 //! - [`size_limit`]: quotas and the limits of evicting buckets; [`regions`]: home regions
 //! - [`view`]: the nodes, partition table and buckets of one epoch
 //! - [`features`]: the cluster's feature level, and the settings that depend on it
-//! - [`placement`]: the partition table
+//! - [`placement`]: the partition table; [`founding`]: the permission to found a cluster
 //! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
 //! - [`delegate`]: writes that a replica makes for a read-only client
@@ -45,6 +45,7 @@ pub mod delegate;
 pub mod disk;
 pub mod erasure;
 pub mod features;
+pub mod founding;
 pub mod frame;
 pub mod hash;
 pub mod hints;

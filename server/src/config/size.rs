@@ -29,7 +29,11 @@ pub(super) fn bytes<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Resu
     T::try_from(bytes).map_err(|_| D::Error::custom(format!("{bytes} bytes is too large")))
 }
 
-pub(super) fn optional<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
+/// Deserializes a size for an optional setting.
+///
+/// # Errors
+/// If the value is not a size, or does not fit.
+pub fn optional<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
     bytes(from).map(Some)

@@ -6,9 +6,11 @@
 use super::accept::{ACCEPT_BACKOFF, ANONYMOUS_STREAMS, HEADER_BYTES_MAX};
 use super::respond::{self, Refused, Response, plain, refusal};
 use super::{Endpoint, admit, handshake};
+use crate::metadata::founding::rules::StartupReport;
 use crate::metadata::founding::{self, Notice};
 use crate::tls::role::{Caller, Role};
 use crate::tls::{ALPN_H2, Tls};
+use annulet_protocol::founding::{ADVICE, AWAITED, PERMIT_PATH};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::message::FailureKind;
 use http::{Method, Request, StatusCode};
@@ -109,11 +111,15 @@ async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> 
         .tls
         .identify(session.peer_certificates(), context.cluster);
     let is_h2 = session.alpn_protocol() == Some(ALPN_H2);
+    let caller = Arc::new(caller);
     let service = service_fn(|request: Request<Incoming>| {
-        let response = answer(&context.notice, &caller, &request);
-        let response = response.unwrap_or_else(Refused::into_response);
-        let response = respond::to_method(request.method(), response);
-        std::future::ready(Ok::<_, Infallible>(response.map(Full::new)))
+        let (notice, caller) = (Arc::clone(&context.notice), Arc::clone(&caller));
+        async move {
+            let method = request.method();
+            let response = answer(&notice, &caller, method, request.uri().path()).await;
+            let response = response.unwrap_or_else(Refused::into_response);
+            Ok::<_, Infallible>(respond::to_method(method, response).map(Full::new))
+        }
     });
     let io = TokioIo::new(stream);
     let served = if is_h2 {
@@ -130,10 +136,11 @@ async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> 
     served.map_err(io::Error::other)
 }
 
-fn answer(
+async fn answer(
     notice: &Notice,
     caller: &Caller,
-    request: &Request<Incoming>,
+    method: &Method,
+    path: &str,
 ) -> Result<Response, Refused> {
     let unavailable = |why: String| {
         refusal(
@@ -142,8 +149,7 @@ fn answer(
             why,
         )
     };
-    let path = request.uri().path();
-    if path == founding::PATH && request.method() == Method::GET {
+    if path == founding::PATH && method == Method::GET {
         admit(caller, &[Role::Peer])?;
         let text = toml::to_string(&notice.report());
         let text = text.map_err(|error| unavailable(error.to_string()))?;
@@ -155,11 +161,20 @@ fn answer(
         Some(Endpoint::Heartbeat) if super::is_peer(caller) => notice.record_heartbeat(),
         _ => {}
     }
-    let why = "this node is starting; its log shows what it is waiting for";
-    Err(unavailable(why.into()))
+    let mut detail = ADVICE.to_owned();
+    if path == PERMIT_PATH && method == Method::POST {
+        admit(caller, &[Role::Admin, Role::Peer])?;
+        detail = notice.permit().await;
+    }
+    Err(unavailable(match notice.report() {
+        StartupReport::Empty(own) => format!("node `{}` {AWAITED}: {detail}", own.member.address),
+        StartupReport::Starting => {
+            "this node is starting; its log shows what it is waiting for".into()
+        }
+    }))
 }
 
 /// At this many connections, the oldest is closed to admit a new one.
 const CONNECTIONS_MAX: usize = 256;
-/// Every answer is immediate, so no caller needs a connection for longer.
+/// Every answer comes within seconds, so no caller needs a connection for longer.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 
 use super::founding::{self, Notice};
 use crate::cluster_file::{ClusterFile, MemberEntry};
-use crate::config::Config;
+use crate::config::{Config, PEERS_MAX};
 use crate::error::ServerError;
 use crate::net;
 use crate::peers::link::Link;
@@ -22,6 +22,7 @@ use annulet_replica::storage::Batch;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -135,6 +136,36 @@ impl FirstView {
             Self::Bootstrap(cluster) => bootstrap(cluster, config, node)?,
         };
         Ok((view, Batch::new()))
+    }
+}
+
+/// Logs the founding settings that differ from the cluster's.
+pub(crate) fn warn_of_differences(config: &Config, view: &View, node: NodeId) {
+    let in_effect = view.value_bytes_max;
+    if let Some(value_bytes_max) = config.value_bytes_max.filter(|own| *own != in_effect) {
+        tracing::warn!(
+            value_bytes_max,
+            in_effect,
+            "ignoring `value_bytes_max`, which differs from the limit that the cluster was founded \
+             with; to change the limit, restore a backup into a new cluster"
+        );
+    }
+    // The list of a joining node is ahead of the view.
+    if config.peers.is_empty() || view.member(node).is_none() {
+        return;
+    }
+    let peers: BTreeSet<_> = config.peers.iter().collect();
+    let members: BTreeSet<_> = view.members.iter().map(|member| &member.address).collect();
+    let not_members: Vec<_> = peers.difference(&members).collect();
+    let room = PEERS_MAX.saturating_sub(peers.len());
+    let unlisted: Vec<_> = members.difference(&peers).take(room).collect();
+    if !(not_members.is_empty() && unlisted.is_empty()) {
+        tracing::warn!(
+            ?not_members,
+            ?unlisted,
+            "`peers` differs from the members that this node knows; unless nodes are being added \
+             or moved, list exactly the members on every node, for the case that disks are lost"
+        );
     }
 }
 

@@ -11,24 +11,29 @@ use crate::error::ServerError;
 use crate::peers::link::Link;
 use crate::tls::Tls;
 use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::founding::{ADVICE, AWAITED};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::view::View;
 use annulet_replica::storage::Batch;
 use futures_util::future::join_all;
 use rules::{Answer, Candidate, Decision, Founding, StartupReport};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// The route at which a starting node serves its [`StartupReport`]. A running node lacks it.
 pub(crate) const PATH: &str = "/v1/peer/founding";
 
-/// What a starting node tells its peers.
+/// What a starting node tells its peers and its operator.
 #[derive(Debug, Default)]
 pub(crate) struct Notice {
     report: Mutex<StartupReport>,
     /// When a member of a cluster last sent a heartbeat to this address.
     heard_at: Mutex<Option<Instant>>,
+    /// Each open request of `annulet cluster found` holds a clone.
+    permits: Arc<()>,
+    /// Why the latest round led to neither joining nor founding.
+    obstacle: Mutex<String>,
 }
 
 impl Notice {
@@ -37,8 +42,17 @@ impl Notice {
         if let StartupReport::Empty(candidate) = &mut report {
             let heard_at = *lock(&self.heard_at);
             candidate.is_sought = heard_at.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
+            candidate.is_permitted = Arc::strong_count(&self.permits) > 1;
         }
         report
+    }
+
+    /// Permits a founding for [`PERMIT`], or until the future is dropped with its request. Returns
+    /// the reason for which this node still waits.
+    pub(crate) async fn permit(&self) -> String {
+        let _permit = Arc::clone(&self.permits);
+        sleep(PERMIT).await;
+        lock(&self.obstacle).clone()
     }
 
     pub(crate) fn record_heartbeat(&self) {
@@ -93,12 +107,10 @@ pub(super) async fn first_view(
             Decision::Wait(why) => why,
         };
         notice.set(StartupReport::Empty(own.clone()));
+        why.clone_into(&mut lock(&notice.obstacle));
         let is_logged = |(last, at): &(String, Instant)| *last == why && clock::since(*at) < REMIND;
         if !logged.as_ref().is_some_and(is_logged) {
-            tracing::info!(
-                why,
-                "this node has no data, and waits to join or found the cluster"
-            );
+            tracing::info!(why, "this node {AWAITED}: {ADVICE}");
             logged = Some((why, clock::now()));
         }
         sleep((clock::since(started) / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -112,6 +124,7 @@ fn candidate(config: &Config, node: NodeId) -> Candidate {
         value_bytes_max: config.value_bytes_max,
         feature_level: SUPPORTED,
         is_sought: false,
+        is_permitted: false,
     }
 }
 
@@ -139,6 +152,8 @@ const ASK: Duration = Duration::from_secs(3);
 /// The pause between two rounds grows from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long one request permits a founding: enough for the founder's pause and two rounds.
+const PERMIT: Duration = Duration::from_secs(2);
 /// The interval at which an unchanged reason for waiting is logged again.
 const REMIND: Duration = Duration::from_secs(30);
 /// How long a heartbeat prevents founding: three intervals at the default `limits.hello_ms`.

@@ -2,14 +2,17 @@
 //! `annulet_replica::metadata::incarnation`.
 
 use crate::clock;
+use crate::error::ServerError;
 use crate::metadata::membership::end;
 use crate::metadata::{self, Ended};
 use crate::pipeline::Failed;
 use crate::state::State;
+use crate::storage::stray;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Heartbeat, StoreMark};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -17,6 +20,8 @@ use std::time::Instant;
 #[derive(Debug)]
 pub(crate) struct KnownIncarnations {
     own: NodeId,
+    /// This node's data directory.
+    directory: PathBuf,
     marks: Mutex<StoreIncarnations>,
     /// Serializes updates, so that only one of two stores of a member is recorded. Holds the time
     /// at which this node's own store last aged.
@@ -24,9 +29,10 @@ pub(crate) struct KnownIncarnations {
 }
 
 impl KnownIncarnations {
-    pub(crate) fn new(own: NodeId, marks: StoreIncarnations) -> Self {
+    pub(crate) fn new(own: NodeId, marks: StoreIncarnations, directory: PathBuf) -> Self {
         Self {
             own,
+            directory,
             marks: Mutex::new(marks),
             turn: tokio::sync::Mutex::new(clock::now()),
         }
@@ -106,7 +112,7 @@ fn evaluate(state: &Arc<State>, theirs: &Heartbeat) -> Result<(), Failed> {
             "it founded a new cluster, but node {} of an existing cluster has node {sought} at \
              its address. If its disk was lost, move the data directory away, add the address of \
              a surviving node to `peers`, and start it again. If the existing cluster was \
-             abandoned, stop its nodes, then start this node again",
+             abandoned, stop its nodes",
             theirs.node
         );
         return refuse(state, why);
@@ -116,7 +122,7 @@ fn evaluate(state: &Arc<State>, theirs: &Heartbeat) -> Result<(), Failed> {
             "it bootstrapped a new cluster, but an existing cluster has node {sought} at its \
              address. If its disk was lost, move the data directory away, and start this node with \
              `--join ADDRESS --replace {sought}` instead of `--bootstrap`. If the existing cluster \
-             was abandoned, stop its node {}, then start this node again",
+             was abandoned, stop its node {}",
             theirs.node
         );
         return refuse(state, why);
@@ -136,10 +142,34 @@ fn evaluate(state: &Arc<State>, theirs: &Heartbeat) -> Result<(), Failed> {
     Err(Failed)
 }
 
+/// Stops a node that has started a second cluster, now and at every later start.
 fn refuse(state: &State, why: String) -> Result<(), Failed> {
+    let directory = &state.known.directory;
+    // First, because the process exits soon after the node has ended.
+    if let Err(error) = stray::mark(directory, &why) {
+        tracing::error!(%error, "failed to record the refusal; do not start this node again");
+    }
+    let why = with_remedy(&why, directory);
     tracing::error!(why, "this node must not serve requests");
     end(state, Ended::Refused(why.clone()), why);
     Err(Failed)
+}
+
+/// Call it before the port is opened, so that no client meets the second cluster again.
+///
+/// # Errors
+/// [`ServerError::Refused`] if an existing cluster has refused the node of this data directory.
+pub(crate) fn check_not_stray(directory: &Path) -> Result<(), ServerError> {
+    stray::reason(directory)?.map_or(Ok(()), |why| {
+        Err(ServerError::Refused(with_remedy(&why, directory)))
+    })
+}
+
+fn with_remedy(why: &str, directory: &Path) -> String {
+    format!(
+        "{why}, delete `{}`, and start this node again",
+        directory.join(stray::FILE).display()
+    )
 }
 
 /// Records a member's store incarnation, unless a concurrent update has superseded it.

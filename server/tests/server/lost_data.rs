@@ -105,7 +105,7 @@ async fn node_with_an_empty_disk_does_not_serve_under_its_old_id() {
 }
 
 #[tokio::test]
-async fn node_bootstrapped_at_the_address_of_a_member_exits() {
+async fn node_bootstrapped_at_the_address_of_a_member_exits_and_stays_refused() {
     let mut cluster = Many::prepare(1, |config| Config {
         cluster: None,
         bootstrap: true,
@@ -142,6 +142,14 @@ async fn node_bootstrapped_at_the_address_of_a_member_exits() {
     for advice in [replace, stop] {
         assert!(error.to_string().contains(&advice), "{error}");
     }
+
+    let record = cluster.data(0).join("refused");
+    assert!(error.to_string().contains(record.to_str().unwrap()));
+    let again = cluster.try_start(0).await.unwrap_err();
+    assert_eq!(again.to_string(), error.to_string());
+    std::fs::remove_file(record).unwrap();
+    cluster.start(0).await;
+    cluster.until_ready(0).await;
 }
 
 #[tokio::test]

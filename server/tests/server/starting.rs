@@ -89,5 +89,10 @@ async fn a_node_that_waits_for_its_peers_is_alive_and_answers_only_them() {
     eventually(async || says(&mut peer, "is_sought = false").await).await;
     peer.post("/v1/peer/hello", "").await;
     assert!(says(&mut peer, "is_sought = true").await);
+    for (role, status) in [(None, 401), (Some("client"), 403)] {
+        let mut caller = caller(&authority, at, role, "h2").await;
+        assert_eq!(caller.post("/v1/found", "").await.status, status);
+    }
+    assert!(says(&mut peer, "is_permitted = false").await);
     assert!(!waiting.is_finished());
 }

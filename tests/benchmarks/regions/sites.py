@@ -127,6 +127,7 @@ def sites(
         wan = Wan([*regions, *spare], round_trip, stack)
         cluster = Sites(build, wan, Path(root).resolve(), stack)
         cluster.start([(region, node) for region in regions for node in (1, 2, 3)])
+        cluster.cli(f"cluster found --timeout {SETTLE_SECONDS}s")
         cluster.settle()
         for region in regions:
             cluster.cli(f"cert client {region} --region {region}")

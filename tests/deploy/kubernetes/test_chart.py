@@ -116,7 +116,20 @@ def lose_volumes(operator, *numbers):
     operator.shell(f"{KUBECTL} delete pod {pods} --now")
     for pod in pods.split():
         operator.shell(f"{KUBECTL} wait pod {pod} --for create --timeout 300s")
+
+
+def await_ready(operator, *numbers):
+    pods = " ".join(f"annulet-{number}" for number in numbers)
     operator.shell(f"{KUBECTL} wait pod {pods} --for condition=Ready --timeout 300s")
+
+
+def found_again(operator):
+    """The upgrades have deleted the Job of the install, so the empty pods wait."""
+    assert "annulet-found" not in run(f"{KUBECTL} get jobs")
+    waits = f"{KUBECTL} logs annulet-0 | grep 'none of them is asked to found'"
+    operator.shell(f"until {waits}; do sleep 1; done")
+    operator.follow("kubernetes.md", "Found a cluster by hand")
+    await_ready(operator, 0, 1, 2)
 
 
 def operate(operator, client, endpoint):
@@ -140,6 +153,7 @@ def operate(operator, client, endpoint):
         assert before.isdisjoint(run(pods).split())
 
         lose_volumes(operator, 1)
+        await_ready(operator, 1)
         assert len(operator.settled_members() & members) == 2
 
         saved = {"default": list(direct), "sessions": list(proxied)}
@@ -174,6 +188,7 @@ def test_no_write_is_lost_from_the_install_to_a_restore(current, tool, tmp_path)
 
             members = operator.settled_members()
             lose_volumes(operator, 0, 1, 2)
+            found_again(operator)
             assert operator.settled_members().isdisjoint(members)
             operator.env["AWS_ENDPOINT_URL"] = endpoint
             operator.shell("annulet restore s3://backups/shop/first-backup --identity identity.txt")

@@ -86,6 +86,7 @@ def test_the_installed_service_serves_and_a_purge_keeps_its_data(unpacked):
             setpriv --reuid={settings["User"]} --regid={settings["Group"]} --clear-groups \\
                 --no-new-privs --bounding-set=-all {settings["ExecStart"]} >&2 &
             trap 'kill $! || true' EXIT
+            annulet cluster found --timeout 2m
             annulet cluster status --wait --timeout 2m
             annulet put greeting hello
             test "$(annulet get greeting)" = hello

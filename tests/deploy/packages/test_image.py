@@ -68,6 +68,7 @@ def test_the_default_command_serves_as_an_unprivileged_user(host, buildah):
         host.run("chown", "-R", config["User"], root / "etc/annulet", root / "tmp/cluster")
         with running([*annulet, *config["Cmd"]], host.path / "server") as server:
             client = [*annulet, "--profile", "/tmp/cluster/admin.toml"]
+            host.run(*client, "cluster", "found", f"--timeout={PATIENCE}s")
             host.run(*client, "cluster", "status", "--wait", f"--timeout={PATIENCE}s")
             host.check_cli(*client)
             assert host.run(*annulet, *health_check()) == "ready\n"

@@ -66,6 +66,7 @@ def cluster(user, size):
         for config in user.path.glob("cluster/servers/*/server.toml"):
             serve = ["annulet", "serve", "--config", str(config)]
             stack.enter_context(running(serve, config, user.env))
+        user.run("annulet", "cluster", "found", f"--timeout={PATIENCE}s")
         user.run(
             "annulet", "cluster", "status", "--wait", f"--nodes={size}", f"--timeout={PATIENCE}s"
         )

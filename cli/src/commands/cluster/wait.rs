@@ -86,6 +86,8 @@ const START_MAX: Duration = Duration::from_secs(30);
 /// The message and reason of an error that waiting can cure.
 fn transient(error: Error) -> Result<(String, Option<Reason>), Failure> {
     match error.kind() {
+        // This is no normal start, so it is shown at once.
+        _ if annulet::admin::founding::is_awaited(&error) => Ok((error.message().to_owned(), None)),
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => {
             Ok((error.message().to_owned(), error.reason()))
         }

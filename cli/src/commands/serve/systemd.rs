@@ -27,7 +27,10 @@ pub(super) fn report_start(readiness: &'static OnceLock<Readiness>) {
     let report = move || -> io::Result<()> {
         let socket = UnixDatagram::unbound()?;
         let began = clock::now();
-        let opening = Some((false, "opening the store, or waiting for peers"));
+        let opening = Some((
+            false,
+            "opening the store, or waiting for peers or `annulet cluster found`",
+        ));
         let mut last = String::new();
         while let Some((is_ready, state)) = readiness.get().map_or(opening, |read| read()) {
             let has_started = is_ready || clock::now() - began >= START_MAX;

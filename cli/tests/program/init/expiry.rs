@@ -42,7 +42,7 @@ fn the_status_and_the_log_warn_in_the_last_tenth_of_a_lifetime() {
     let mut servers = Servers::new(1);
     reissue(&servers, SystemTime::now() + 11 * DAY);
     servers.start(&[0]);
-    servers.await_healthy();
+    servers.found();
     // One node is too few for its three replicas.
     servers.run(&["bucket", "delete", "default"]).expect(0);
     servers.run(&["cluster", "status", "--check"]).expect(0);
@@ -71,14 +71,14 @@ fn a_service_manager_restarts_a_node_whose_certificate_is_not_valid_yet() {
     }
     reissue(&servers, SystemTime::now() + 99 * DAY);
     servers.start(&[0]);
-    servers.await_log(0, super::FOUNDS);
+    servers.found();
 }
 
 #[test]
 fn a_client_blames_the_node_for_an_expired_node_certificate() {
     let mut servers = Servers::new(1);
     servers.start(&[0]);
-    servers.await_healthy();
+    servers.found();
     reissue(&servers, SystemTime::now() + Duration::from_secs(5));
     servers.signal(0, "HUP");
     let blames = || {

@@ -2,27 +2,11 @@
 
 use super::{FOUNDS, Servers};
 use crate::support::{Running, reserve_addresses, wait_until};
-use std::path::PathBuf;
 use std::process::Command;
 
 const WAITS: &str = "a new cluster needs all `peers` up and without data";
 
 impl Servers {
-    /// Three running nodes that hold a value.
-    fn with_value() -> (Self, Vec<String>) {
-        let mut servers = Self::new(3);
-        servers.start(&[0, 1, 2]);
-        let ids = servers.await_healthy();
-        servers.run(&["put", "k", "v", "--level", "all"]).expect(0);
-        (servers, ids)
-    }
-
-    fn data(&self, server: usize) -> PathBuf {
-        self.place
-            .path(&self.configs[server])
-            .with_file_name("data")
-    }
-
     /// The body of `/readyz`. Empty if the node does not answer.
     fn readiness(&self, server: usize) -> String {
         let mut curl = Command::new("curl");
@@ -109,7 +93,7 @@ fn long_tier_copy_of_a_running_nodes_bundle_does_not_replace_it() {
 fn long_tier_first_node_without_its_disk_defers_to_nodes_added_later() {
     let mut servers = Servers::new(1);
     servers.start(&[0]);
-    servers.await_healthy();
+    servers.found();
     let original = std::fs::read(servers.place.path(&servers.configs[0])).unwrap();
     servers.init(2, &["--add"]);
     servers.start(&[1, 2]);
@@ -124,12 +108,17 @@ fn long_tier_first_node_without_its_disk_defers_to_nodes_added_later() {
         .iter()
         .for_each(|&server| servers.signal(server, "STOP"));
     servers.start(&[0]);
+    let founding = servers.start_founding();
     servers.await_log(0, FOUNDS);
+    drop(founding);
     [1, 2]
         .iter()
         .for_each(|&server| servers.signal(server, "CONT"));
     assert_eq!(servers.running[0].take().unwrap().ended(), 2);
     servers.await_log(0, "add the address of a surviving node to `peers`");
+    servers.start(&[0]);
+    assert_eq!(servers.running[0].take().unwrap().ended(), 2);
+    assert!(!servers.log(0).contains("serving"), "{}", servers.log(0));
 
     servers.lose_disks(&[0]);
     servers.place.write(&servers.configs[0], updated);
@@ -214,7 +203,7 @@ fn long_tier_a_clone_of_a_running_node_exits_and_a_stopped_node_can_move() {
 fn long_tier_a_cancelled_decommission_returns_the_partitions_to_the_node() {
     let mut servers = Servers::new(4);
     servers.start(&[0, 1, 2, 3]);
-    let ids = servers.await_healthy();
+    let ids = servers.found();
     let rows = (0..200).map(|key| format!("{{\"key\":\"k{key}\",\"value\":\"v\"}}\n"));
     servers.place.write("rows.jsonl", rows.collect::<String>());
     servers.run(&["import", "rows.jsonl"]).expect(0);

@@ -11,7 +11,7 @@ fn an_unknown_region_is_named_beside_the_existing_ones() {
         command.args(["--region", region]);
         servers.running[server] = Some(Running::start(command));
     }
-    servers.await_healthy();
+    servers.found();
     let put = |region: &str| {
         let issue = ["cert", "client", "app", "--force", "--region", region];
         servers.run(&issue).expect(0);

@@ -39,13 +39,7 @@ impl Servers {
     /// Starts `prepare-stop` as a pod does, with this seed only. Its notes go to `hook.log`.
     fn start_hook(&self, node: &str, seed: &str, max_wait: &str) -> Running {
         let args = ["node", "prepare-stop", node, "--max-wait", max_wait];
-        let mut hook = self.place.command(&args);
-        let bundle = self.place.path(&self.configs[0]);
-        hook.env_remove("ANNULET_PROFILE")
-            .env("ANNULET_SEEDS", seed)
-            .env("ANNULET_CA", bundle.with_file_name("ca.pem"))
-            .env("ANNULET_CERT", bundle.with_file_name("node.pem"))
-            .env("ANNULET_KEY", bundle.with_file_name("node.key"));
+        let mut hook = self.in_pod(&args, seed);
         hook.stderr(File::create(self.place.path("hook.log")).unwrap());
         Running::start(hook)
     }
@@ -80,6 +74,7 @@ fn a_node_reports_its_start_while_it_waits_for_peers_and_is_healthy_once_ready()
     assert!(await_message(&socket, "READY=1").contains("waiting for peers"));
     assert_eq!(servers.health(0).expect(1).text(), "starting");
     servers.start(&[1]);
+    servers.found();
     await_message(&socket, "READY=1\nSTATUS=ready");
     assert_eq!(servers.health(0).expect(0).text(), "ready");
     let log = servers.log(0);
@@ -125,7 +120,7 @@ fn invalid_setting_error_names_its_source() {
 fn only_one_of_three_concurrent_prepare_stops_succeeds() {
     let mut servers = Servers::new(3);
     servers.start(&[0, 1, 2]);
-    servers.await_healthy();
+    servers.found();
     // Waiting cannot help these buckets, so they must not block a stop.
     for replicas in ["1", "2"] {
         let name = format!("of-{replicas}");
@@ -181,7 +176,7 @@ fn prepare_stop_without_a_view_passes_only_a_seed_that_is_down_or_starting() {
 fn long_tier_prepare_stop_waits_for_a_paused_node_until_it_is_killed() {
     let mut servers = Servers::new(3);
     servers.start(&[0, 1, 2]);
-    servers.await_healthy();
+    servers.found();
     servers.kill(&[2]);
     let own = servers.addresses[0].clone();
     // The first pause meets the hook's first connection, and the second an open one.

@@ -47,6 +47,14 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
+{{/* Nor does the pod that founds the cluster. */}}
+{{- define "annulet.foundLabels" -}}
+app.kubernetes.io/name: annulet-found
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
 {{/* One variable per setting. Numbers go through JSON, or large ones would get an exponent. */}}
 {{- define "annulet.variables" -}}
 {{- range $key, $value := .settings }}

@@ -1,8 +1,10 @@
 //! Decides whether a node without data joins a cluster, founds one, or waits.
 //!
-//! An empty disk cannot tell a first start from a lost disk, so a cluster is founded only on proof
-//! that none of the `peers` has a view:
+//! An empty disk cannot tell a first start from a lost disk, or from a volume that is not mounted.
+//! So a cluster is founded only with an operator's permission, and on proof that none of the
+//! `peers` has a view:
 //!
+//! - One of the peers must report, in both rounds, an open request of `annulet cluster found`.
 //! - Only the node with the lowest address founds. Its first view contains all peers, under the ids
 //!   of their data directories. The others fetch that view, as a joining node does.
 //! - It needs two consecutive rounds in which every peer reports the same empty directory. A
@@ -40,6 +42,9 @@ pub(crate) struct Candidate {
     pub(crate) feature_level: u32,
     /// Whether a member of a cluster has recently sent a heartbeat to its address.
     pub(crate) is_sought: bool,
+    /// Whether it holds a request of `annulet cluster found`. Nodes of 0.7.0 do not say.
+    #[serde(default)]
+    pub(crate) is_permitted: bool,
 }
 
 /// The result of asking one address.
@@ -130,7 +135,7 @@ impl Founding {
         }
     }
 
-    /// All peers, if they are empty and this node is the one to found the cluster.
+    /// All peers, if they are empty and may found a cluster, and this node is the one to do it.
     fn founders(&self, answers: &BTreeMap<String, Answer>) -> Result<Vec<Candidate>, String> {
         let mut founders = Vec::new();
         let mut obstacles = Vec::new();
@@ -145,6 +150,9 @@ impl Founding {
                 "no peer is serving, and a new cluster needs all `peers` up and without data: {}",
                 obstacles.join("; ")
             ));
+        }
+        if !founders.iter().any(|founder| founder.is_permitted) {
+            return Err(UNPERMITTED.into());
         }
         match self.own.peers.first() {
             Some(first) if *first != self.own.member.address => {
@@ -181,3 +189,6 @@ impl Founding {
         Ok(peer)
     }
 }
+
+const UNPERMITTED: &str =
+    "all `peers` are up and without data, but none of them is asked to found a cluster";

@@ -9,6 +9,7 @@ fn candidate(number: u64) -> Candidate {
         value_bytes_max: None,
         feature_level: 2,
         is_sought: false,
+        is_permitted: number == 2,
     }
 }
 
@@ -55,6 +56,29 @@ fn the_first_peer_founds_after_two_rounds_in_which_all_are_empty() {
         Decision::Found { members, level: 1 }
     );
     check_waits(2, &all, "`host-1:7400` is about to found");
+}
+
+#[test]
+fn empty_peers_found_only_if_one_of_them_is_permitted_in_both_rounds() {
+    let permitted = [empty(1), empty(2), empty(3)];
+    let second = changed(2, |peer| peer.is_permitted = false);
+    let unpermitted = [empty(1), second, empty(3)];
+    check_waits(1, &unpermitted, UNPERMITTED);
+    let mut founding = Founding::new(candidate(1));
+    for _ in 0..2 {
+        assert_eq!(round(&mut founding, &permitted), Decision::Confirm);
+        let ended = round(&mut founding, &unpermitted);
+        assert_eq!(ended, Decision::Wait(UNPERMITTED.into()));
+    }
+}
+
+#[test]
+fn a_report_without_the_permission_grants_none() {
+    let report = StartupReport::Empty(candidate(1));
+    let text = toml::to_string(&report).unwrap();
+    let older = text.replace("is_permitted = false\n", "");
+    assert_ne!(older, text);
+    assert_eq!(toml::from_str(&older), Ok(report));
 }
 
 #[test]

@@ -1,0 +1,42 @@
+//! Permits nodes without data to found a cluster, for `annulet cluster found`. Not a stable API.
+
+use super::repair::failed;
+use crate::client::Client;
+use annulet_coordinator::{Error, ErrorKind};
+use annulet_protocol::founding::PERMIT_PATH;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::time::Duration;
+use tokio::time::sleep;
+
+#[doc(hidden)]
+pub use crate::net::views::is_awaited;
+
+/// Permits a founding through every seed until the future is dropped, and reports each reason for
+/// which a seed still waits. The client need not have a view. Returns only if a node rejects the
+/// client's certificate.
+#[doc(hidden)]
+pub async fn permit(client: &Client, report: impl Fn(&str)) -> Error {
+    let seeds = client.shared().seeds.iter();
+    let asked = seeds.map(|seed| permit_through(client, seed, &report));
+    let refusal = asked.collect::<FuturesUnordered<_>>().next().await;
+    refusal.unwrap_or_else(|| Error::new(ErrorKind::InvalidInput, "the profile has no seeds"))
+}
+
+async fn permit_through(client: &Client, seed: &str, report: &impl Fn(&str)) -> Error {
+    loop {
+        let posted = match client.connect_to(seed).await {
+            Ok(mut connection) => connection.post(PERMIT_PATH, Bytes::new()).await,
+            Err(failure) => Err(failure),
+        };
+        match posted.map_err(failed) {
+            Err(error) if error.kind() == ErrorKind::Unauthorized => return error,
+            Err(error) if is_awaited(&error) => report(error.message()),
+            // The node is down, starting or serving, which connecting shows too.
+            Ok(_) | Err(_) => sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+const RETRY_DELAY: Duration = Duration::from_millis(250);
