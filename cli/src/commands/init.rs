@@ -378,7 +378,8 @@ fn report(
     if has_updated {
         output::line(&format!(
             "The earlier bundles now list the new nodes in `peers`. Copy their {CONFIG} too, so \
-             that those nodes\nfind the cluster if all of them lose their data. No restart is needed."
+             that those nodes\nfind the cluster if all of them lose their data. No restart is \
+             needed."
         ))?;
     }
     let mut pairs = args.hosts.iter().zip(bundles);
