@@ -33,12 +33,16 @@ const ASKED_MAX: usize = 64;
 pub(super) async fn run(state: &Arc<State>) {
     let started = clock::now();
     let mut controller = Controller::default();
+    // Before the first pause, in which a dead node may be decommissioned.
+    controller.handle_view(&state.view(), is_controller(state, &state.view()));
     let mut pause = EVERY;
     loop {
         tokio::time::sleep(pause).await;
         pause = EVERY;
         let view = state.view();
-        if !is_controller(state, &view) || controller.is_done_with(&view) {
+        let leads = is_controller(state, &view);
+        controller.handle_view(&view, leads);
+        if !leads || controller.is_done_with(&view) {
             state.peers.set_unanswered(Vec::new());
             space::set_without_room(state, Vec::new());
             continue;

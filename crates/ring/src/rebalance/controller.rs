@@ -26,6 +26,7 @@
 //! The caller performs each [`Effect`] and reports the result.
 
 mod disks;
+mod leavers;
 
 use super::cleanup::{self, Confirmations};
 use super::reconcile::Missing;
@@ -42,6 +43,7 @@ use annulet_protocol::metadata::{
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
 use disks::Disks;
+use leavers::Leavers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -81,11 +83,9 @@ pub struct Controller {
     /// How long a decommissioning node must be unreachable before the controller stops waiting for
     /// it, in milliseconds.
     pub silent_ms: u64,
-    /// The same limit for a node that has no partitions left, but was still draining when it last
-    /// answered.
+    /// The same limit for a node that has no partitions left, but may still have data to hand off.
     pub handing_ms: u64,
-    /// The decommissioning nodes that still had data when they last answered.
-    handing: BTreeSet<NodeId>,
+    leavers: Leavers,
     /// The nodes that did not answer their last request.
     silent: BTreeMap<NodeId, Silence>,
     disks: Disks,
@@ -208,7 +208,7 @@ impl Default for Controller {
         Self {
             silent_ms: SILENT_MS,
             handing_ms: HANDING_MS,
-            handing: BTreeSet::new(),
+            leavers: Leavers::default(),
             silent: BTreeMap::new(),
             disks: Disks::default(),
             recovering: BTreeMap::new(),
@@ -245,6 +245,16 @@ pub fn is_surveyed(view: &View) -> bool {
 }
 
 impl Controller {
+    /// Handles this node's view at startup, and regularly afterwards. `leads` is whether the node
+    /// [is the controller](leads).
+    pub fn handle_view(&mut self, view: &View, leads: bool) {
+        if leads {
+            self.leavers.lead(view);
+        } else {
+            self.leavers.stand_by(view);
+        }
+    }
+
     /// Whether the view needs no further automatic change.
     pub fn is_done_with(&self, view: &View) -> bool {
         self.disks.short().next().is_none() && self.is_still(view)
@@ -330,6 +340,7 @@ impl Controller {
         // Planning and deciding take no longer than the pause that follows.
         if rested_ms > 2 * self.pause_ms + self.silent_ms {
             self.silent.clear();
+            self.leavers.doubt();
         }
         self.last_pass_ms = now_ms;
     }
@@ -378,14 +389,10 @@ impl Controller {
     }
 
     fn findings(&self, look: &Look) -> Findings {
-        let is_loss_accepted = |node: NodeId| {
-            let member = look.view.member(node);
-            member.is_some_and(|member| member.state == MemberState::Lost)
-        };
         // An unreachable node that still has partitions blocks moves. One that only has to drain
         // blocks nothing, so it gets longer.
         let mut handing: Vec<_> = self.silent.keys().copied().collect();
-        handing.retain(|node| self.handing.contains(node) && !is_loss_accepted(*node));
+        handing.retain(|node| self.leavers.may_have_data(&look.view, *node));
         if !handing.is_empty() {
             let emptied = reconcile::emptied(&look.view);
             handing.retain(|node| emptied.contains(node));
@@ -436,6 +443,7 @@ impl Look {
         now_ms: u64,
     ) -> (Self, Effect) {
         controller.wake(now_ms);
+        controller.leavers.lead(&view);
         // An unreachable joining node is retried with the other unreachable nodes.
         let is_asked = |member: &&Member| {
             let joins = member.state == MemberState::Joining;
@@ -529,9 +537,6 @@ impl Look {
         controller
             .recovering
             .retain(|node, _| view.member(*node).is_some());
-        controller
-            .handing
-            .retain(|node| view.member(*node).is_some());
         let silent = &mut controller.silent;
         silent.retain(|node, _| view.member(*node).is_some());
         let mut asked = BTreeSet::new();
@@ -542,10 +547,13 @@ impl Look {
         let awaited = controller.confirmations.awaited(view);
         let awaited = awaited.filter(|node| !silent.contains_key(node));
         asked.extend(awaited.take(CONFIRMING_MAX));
+        // A decommission can wait long for its first move, and the node may restart meanwhile.
+        asked.extend(controller.leavers.unheard());
         asked.retain(|node| !silent.contains_key(node));
         self.handed = reconcile::emptied(view);
         // An unreachable draining node has minutes to return, and must not delay every pass.
-        let rests = |node: &NodeId| silent.contains_key(node) && controller.handing.contains(node);
+        let leavers = &controller.leavers;
+        let rests = |node: &NodeId| silent.contains_key(node) && leavers.may_have_data(view, *node);
         asked.extend(self.handed.iter().copied().filter(|node| !rests(node)));
         asked.extend(controller.down(now_ms));
         if is_surveyed(view) {
@@ -576,13 +584,9 @@ impl Look {
         let epoch = self.view.ordinal();
         let emptied = std::mem::take(&mut self.handed);
         for (node, report) in &reports {
-            let member = self.view.member(*node);
-            if emptied.contains(node) && report.has_handed_over(epoch) {
-                self.handed.push(*node);
-                controller.handing.remove(node);
-            } else if member.is_some_and(|member| member.state.is_to_go()) {
-                controller.handing.insert(*node);
-            }
+            let is_drained = emptied.contains(node) && report.has_handed_over(epoch);
+            controller.leavers.handle_report(*node, is_drained);
+            self.handed.extend(is_drained.then_some(*node));
         }
         self.reports = reports;
     }

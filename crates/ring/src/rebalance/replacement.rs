@@ -81,6 +81,13 @@ pub fn hold(view: &View, old: NodeId, silent: &[NodeId]) -> Option<Hold> {
     })
 }
 
+/// The member that stays at this member's address. A restart at that address would stop it.
+pub fn successor<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
+    view.members.iter().find(|other| {
+        !other.state.is_to_go() && other.id != member.id && other.address == member.address
+    })
+}
+
 /// The members that are lost, or whose address another member has taken.
 fn displaced(view: &View) -> BTreeSet<NodeId> {
     let mut by_address = BTreeMap::<&str, Vec<&Member>>::new();

@@ -114,6 +114,7 @@ pub fn measure(view: &View, scenario: Scenario) -> Rebuilt {
         network,
     };
     let mut controller = Controller::default();
+    controller.handle_view(view, true);
     let replicas = rebuild.replicas_left();
     let mut left = replicas;
     let mut progressed_ms = 0;

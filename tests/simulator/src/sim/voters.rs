@@ -45,19 +45,24 @@ impl World {
     /// several, because some have stale views.
     pub(crate) fn run_controllers(&mut self) {
         for server in 0..self.servers.len() {
-            if self.leads(server) {
+            let at = &self.servers[server];
+            let leads = controller::leads(&at.view, at.replica.node, |id| self.is_up(id));
+            let at = &mut self.servers[server];
+            if let Some(part) = &mut at.part {
+                part.controller.handle_view(&at.view, leads);
+            }
+            if leads && self.may_propose(server) {
                 self.propose_next(server);
             }
         }
     }
 
-    fn leads(&self, server: usize) -> bool {
+    fn may_propose(&self, server: usize) -> bool {
         let at = &self.servers[server];
         let idle = |part: &Part| part.begun && !part.recovers && part.attempt.is_none();
         at.state == State::Up
             && at.part.as_ref().is_some_and(idle)
             && !self.metadata_is_busy(server)
-            && controller::leads(&at.view, at.replica.node, |id| self.is_up(id))
     }
 
     fn propose_next(&mut self, server: usize) {

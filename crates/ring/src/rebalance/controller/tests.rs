@@ -245,10 +245,68 @@ fn is_gone(controller: &mut Controller, view: &Arc<View>, now_ms: u64, is_there:
     record.is_some_and(|record| record.members == [left()])
 }
 
-#[test]
-fn unreachable_decommissioning_node_is_removed_after_a_timeout() {
-    let view = leaving();
+/// A controller that has seen this view.
+fn having_seen(view: &View, leads: bool) -> Controller {
     let mut controller = Controller::default();
+    controller.handle_view(view, leads);
+    controller
+}
+
+/// How long after `from_ms` the decommissioning node, which is unreachable, is removed.
+fn removed_after_ms(mut controller: Controller, view: &Arc<View>, from_ms: u64) -> Option<u64> {
+    let mut waits = (0..=HANDING_MS).step_by(5_000);
+    waits.find(|wait_ms| is_gone(&mut controller, view, from_ms + wait_ms, false))
+}
+
+#[test]
+fn each_takeover_gives_an_unreachable_decommissioning_node_the_long_timeout() {
+    let view = leaving();
+    let mut demoted = having_seen(&active(), true);
+    assert!(!is_gone(&mut demoted, &view, 0, false));
+    let paused = demoted.clone();
+    demoted.handle_view(&view, false);
+    for (case, controller, from_ms) in [
+        ("restarted", Controller::default(), 0),
+        ("promoted", having_seen(&view, false), 0),
+        ("promoted again", demoted, 0),
+        ("paused", paused, 100 * SILENT_MS),
+    ] {
+        let waited_ms = removed_after_ms(controller, &view, from_ms);
+        assert_eq!(waited_ms, Some(HANDING_MS), "{case}");
+    }
+}
+
+#[test]
+fn controller_that_missed_the_moves_of_a_decommission_waits_the_long_timeout() {
+    let before = moving();
+    let emptied = followed(&leaving_from(&before));
+    assert_eq!(reconcile::emptied(&emptied), [NEW_NODE]);
+    let cut_off = having_seen(&before, true);
+    assert_eq!(removed_after_ms(cut_off, &emptied, 0), Some(HANDING_MS));
+}
+
+#[test]
+fn takeover_does_not_delay_a_replaced_node_or_the_decommission_that_caused_it() {
+    let mut replaced = View::clone(&leaving());
+    replaced.members[3].address = replaced.members[0].address.clone();
+    let waited_ms = removed_after_ms(Controller::default(), &Arc::new(replaced), 0);
+    assert_eq!(waited_ms, Some(SILENT_MS));
+    let promoted = having_seen(&active(), false);
+    assert_eq!(removed_after_ms(promoted, &leaving(), 0), Some(SILENT_MS));
+}
+
+#[test]
+fn decommissioning_node_is_asked_before_its_first_move() {
+    let before = first(4);
+    let mut controller = having_seen(&before, true);
+    let view = leaving_from(&before);
+    assert_eq!(asked(&mut controller, &view, 0, 0), [NEW_NODE]);
+}
+
+#[test]
+fn node_that_was_dead_when_it_was_decommissioned_is_removed_after_the_short_timeout() {
+    let view = leaving();
+    let mut controller = having_seen(&active(), true);
     let mut is_gone = |now_ms| is_gone(&mut controller, &view, now_ms, false);
     assert!(!is_gone(0));
     assert!(!is_gone(SILENT_MS - 1));
@@ -305,7 +363,9 @@ fn draining_node_gets_time_to_restart_unless_its_loss_was_accepted() {
 
 #[test]
 fn unreachability_timer_resets_after_a_long_controller_pause() {
-    let view = leaving();
+    let mut view = View::clone(&leaving());
+    view.members[3].state = MemberState::Lost;
+    let view = Arc::new(view);
     let mut controller = Controller::default();
     let mut is_gone = |now_ms| {
         let says =
