@@ -420,6 +420,7 @@ pub(crate) fn readiness(state: &State) -> (StatusCode, &'static str) {
         () if state.serves_nothing() => (not_ready, "recovering\n"),
         () if !state.metadata.has_begun() => (not_ready, "starting\n"),
         () if !state.is_member() => (not_ready, "no member\n"),
+        () if !state.peers.reachable.is_confirmed() => (not_ready, "starting\n"),
         // Released clients know this word, and would show any other as `stopping`.
         () if state.is_rebuilding() => (not_ready, "recovering\n"),
         () if state.pipeline.is_stuck() => (not_ready, "disk does not answer\n"),
@@ -546,6 +547,7 @@ async fn heartbeat(state: &Arc<State>, request: Request<Arriving>) -> Result<Res
         }
         state.peers.own_address.set_reached();
     }
+    state.peers.reachable.handle_heartbeat(state, &theirs);
     let ours = state.heartbeat(clock::now_ms(), theirs.node);
     state.peers.compare(&theirs, &ours);
     state.workers().handle_sign_of_life(theirs.node);

@@ -9,6 +9,7 @@
 //! - [`introduce`]: the first heartbeats after startup
 //! - [`incarnation`]: the store incarnations that peers remember
 //! - [`duplicate`]: other processes that run as this node
+//! - `reachable`: whether this node's own address works
 //! - [`link`]: connections to peers; `metered`: their progress
 //! - [`request`]: operations on another node
 //! - [`moved`]: members whose address in the view is stale
@@ -20,6 +21,7 @@ pub(crate) mod introduce;
 pub(crate) mod link;
 mod metered;
 pub(crate) mod moved;
+mod reachable;
 pub(crate) mod request;
 pub(crate) mod survey;
 mod time;
@@ -73,6 +75,7 @@ pub(crate) struct Peers {
     /// See [`Self::sought_elsewhere`].
     sought_elsewhere: AtomicU64,
     pub(crate) own_address: duplicate::OwnAddress,
+    pub(crate) reachable: reachable::Reachable,
     /// When each member last sent a heartbeat to this node.
     heard_at: Mutex<BTreeMap<NodeId, Instant>>,
     /// The nodes that did not answer this node's last question as the controller.
@@ -117,6 +120,7 @@ impl Peers {
             warned: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
             own_address: duplicate::OwnAddress::default(),
+            reachable: reachable::Reachable::default(),
             heard_at: Mutex::default(),
             unanswered: Mutex::default(),
             began: clock::now(),
@@ -256,7 +260,11 @@ fn peers_at_start(state: &State) -> Vec<Peer> {
 
 /// Sends rounds of heartbeats until the node stops.
 pub(crate) async fn run(state: Arc<State>) {
-    tokio::join!(send_heartbeats(&state), time::run(&state));
+    tokio::join!(
+        send_heartbeats(&state),
+        time::run(&state),
+        reachable::run(&state)
+    );
 }
 
 /// Sends a heartbeat to a lost peer now, so that it does not count as lost until the next round.
@@ -382,11 +390,12 @@ pub(crate) fn heartbeat_stream(
     asked.filter_map(std::future::ready)
 }
 
-/// An encoded heartbeat without store incarnations.
+/// An encoded heartbeat without store incarnations. It confirms no address either.
 fn bare_heartbeat(state: &State, to: NodeId) -> Vec<u8> {
     codec::encode(&Heartbeat {
         store: None,
         known: None,
+        peer_address: None,
         ..state.heartbeat(clock::now_ms(), to)
     })
 }
@@ -404,6 +413,7 @@ async fn exchange_heartbeat(state: &Arc<State>, peer: &Peer) -> Result<Exchange,
     let mut said = None;
     let mut heartbeat = || {
         let (_, ours) = said.insert((clock::now(), state.heartbeat(clock::now_ms(), peer.node)));
+        ours.peer_address = Some(address.clone());
         codec::encode(ours).into()
     };
     let call = Call {

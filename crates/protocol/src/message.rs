@@ -578,7 +578,7 @@ pub struct Heartbeat {
     /// The store incarnation that the sender has recorded for the recipient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known: Option<KnownStore>,
-    /// The recipient's address in the sender's view.
+    /// The recipient's address: in a request the dialled one, and in a reply that in the view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
     /// The highest feature level that the sender supports.

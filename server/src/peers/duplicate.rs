@@ -70,12 +70,16 @@ pub(super) async fn check_sought(state: &State) -> Result<(), Failed> {
     let view = state.view();
     let registered = view.member(state.node).map(|own| &own.address);
     match sought.filter(|sought| Some(sought) != registered) {
-        Some(address) => check_at(state, &address).await,
+        Some(address) => check_at(state, &address).await.map(drop),
         None => Ok(()),
     }
 }
 
-async fn check_at(state: &State, address: &str) -> Result<(), Failed> {
+/// Returns whether this process answers at an address.
+///
+/// # Errors
+/// As [`check`].
+pub(super) async fn check_at(state: &State, address: &str) -> Result<bool, Failed> {
     let call = Call {
         method: Method::POST,
         path: HEARTBEAT_PATH,
@@ -88,11 +92,11 @@ async fn check_at(state: &State, address: &str) -> Result<(), Failed> {
         .ok()
         .and_then(|body| codec::decode_heartbeat(&body).ok());
     let Some(theirs) = theirs.filter(|theirs| theirs.node == state.node) else {
-        return Ok(());
+        return Ok(false);
     };
     if theirs.start == Some(state.start) {
         state.peers.own_address.set_reached();
-        return Ok(());
+        return Ok(true);
     }
     let why = "another process runs as this node";
     let address = address.to_owned();
