@@ -36,7 +36,7 @@ def test_an_evacuated_region_leaves_a_cluster_that_restores_its_own_backup(build
         cluster.cli("backup moved --bucket only")
         cluster.cli("bucket delete only --yes")
         cluster.cli("restore moved --regions eu")
-        cluster.cli("cluster apply " + " ".join(f"--leave {node}" for node in nodes))
+        cluster.cli("cluster apply --yes " + " ".join(f"--leave {node}" for node in nodes))
         cluster.cli("cluster status --wait --nodes 6 --timeout 500s")
         check(cluster, *BUCKETS)
 

@@ -1,6 +1,7 @@
 //! `annulet cluster`: status, rebalancing, repair, recovery and cluster-wide settings.
 
 mod apply;
+pub(crate) mod follow;
 #[cfg(test)]
 mod guide;
 mod hints;

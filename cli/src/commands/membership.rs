@@ -1,8 +1,9 @@
-//! Node lookup and membership errors, shared by `annulet cluster` and `annulet node`.
+//! Node lookup, node names and membership errors, shared by `annulet cluster` and `annulet node`.
 
 use crate::failure::Failure;
 use annulet::admin::{Member, NodeId, View};
 use annulet::{Error, ErrorKind};
+use annulet_ring::rebalance::replacement::successor;
 
 /// The most nodes that an error lists.
 const KNOWN_LISTED: usize = 20;
@@ -35,6 +36,46 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
             "the cluster has no node `{node}`; its nodes are {known}"
         ))
     })
+}
+
+/// Names a node in a message by its id and address, and any member that has the same address.
+pub(super) fn name(view: &View, id: NodeId) -> String {
+    let Some(member) = view.member(id) else {
+        return format!("node {id}");
+    };
+    let other = match successor(view, member) {
+        None => String::new(),
+        Some(new) if member.state.is_to_go() => format!(", replaced by node {}", new.id),
+        Some(other) => format!(", shared with node {}", other.id),
+    };
+    format!("node {id} ({}{other})", member.address)
+}
+
+/// A node's address, or its [`name`] if the address alone is ambiguous.
+pub(super) fn short_name(view: &View, id: NodeId) -> String {
+    let is_unique = |member: &&Member| {
+        let mut others = view.members.iter().filter(|other| other.id != id);
+        others.all(|other| other.address != member.address)
+    };
+    let member = view.member(id).filter(is_unique);
+    member.map_or_else(|| name(view, id), |member| member.address.clone())
+}
+
+/// Whether another member has taken the address of this unreachable node. No message may advise a
+/// restart then, because that would stop the replacement.
+pub(super) fn is_replaced(view: &View, id: NodeId) -> bool {
+    let member = view.member(id);
+    member.is_some_and(|member| successor(view, member).is_some())
+}
+
+/// The step that follows a decommission, unless a replacement keeps the address in use.
+pub(super) fn peers_advice(view: &View, id: NodeId) -> Option<String> {
+    let member = view.member(id).filter(|_| !is_replaced(view, id))?;
+    Some(format!(
+        "once it has left, remove {} from `peers` on every node and from `certs/seeds`, wherever \
+         it is listed; otherwise the nodes cannot found a cluster again after losing all disks",
+        member.address
+    ))
 }
 
 /// Like [`not_made`], but an invalid change is a usage error.

@@ -4,19 +4,17 @@ mod compact;
 mod prepare_stop;
 mod safe_to_stop;
 
-use super::cluster::status;
-use super::membership::{find, refused};
+use super::cluster::follow::{self, Check};
+use super::membership::{find, peers_advice, refused};
 use super::redundancy::RedundancyArgs;
-use super::space;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
 use annulet::Client;
 use annulet::admin::RingChange;
-use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress, View};
+use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum NodeCommand {
@@ -105,9 +103,6 @@ pub(crate) struct ReplaceArgs {
     redundancy: RedundancyArgs,
 }
 
-/// The interval at which a join or a decommission is polled.
-const POLL_EVERY: Duration = Duration::from_millis(500);
-
 pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, Failure> {
     // This one also waits for its first connection.
     if let NodeCommand::PrepareStop(args) = &command {
@@ -143,30 +138,17 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
 
 async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
     let mut has_announced = false;
-    let mut waits_for = Vec::new();
-    loop {
-        newest(client).await?;
-        let members = client.members().await;
-        let view = client.view();
-        let found = find(&view, node).ok();
+    let has_joined = |check: &Check| {
+        let found = find(&check.view, node).ok();
         if found.is_none() && !std::mem::replace(&mut has_announced, true) {
             output::note(&format!("waiting for node `{node}` to join"));
         }
-        if let Some(member) = found {
-            let progress = Progress::of(&view, &members);
-            if owns_its_share(member, &members, &progress) {
-                show(Some(member), member.id, "has joined", common)?;
-                return Ok(Exit::Done);
-            }
-            let now: Vec<NodeId> = progress.waits_for.keys().copied().collect();
-            if now != waits_for {
-                let lines = status::waits_for(&view, &progress);
-                lines.iter().for_each(|line| output::note(line));
-                waits_for = now;
-            }
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+        let joined = found.filter(|one| owns_its_share(one, &check.members, &check.progress));
+        Ok(joined.cloned())
+    };
+    let member = follow::until(client, common.json, has_joined).await?;
+    show(Some(&member), member.id, "has joined", common)?;
+    Ok(Exit::Done)
 }
 
 /// Whether the node is active and answers under its own id, and the rebalance has finished.
@@ -176,7 +158,7 @@ fn owns_its_share(member: &Member, members: &[MemberStatus], progress: &Progress
 }
 
 async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result<Exit, Failure> {
-    let view = newest(client).await?;
+    let view = client.newest_view().await?;
     let old = find(&view, &args.old)?;
     let new = find(&view, &args.new)?;
     if old.id == new.id || new.state.is_to_go() {
@@ -197,14 +179,14 @@ async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result
 }
 
 async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exit, Failure> {
-    let view = newest(client).await?;
+    let view = client.newest_view().await?;
     let member = find(&view, &args.node)?;
     let id = member.id;
-    let mut space = Vec::new();
+    let mut warnings = Vec::new();
     if !member.state.is_to_go() {
-        space = space::of_change(client, RingChange::Leave(id)).await;
+        let change = RingChange::Leave(id);
+        warnings = (args.redundancy).plan(client, change, common.json).await?;
     }
-    let warnings = args.redundancy.check(&[id], &view, space, common.json)?;
     let report = |member: Option<&Member>, result: &str, text: &str| {
         if !common.json {
             return show(member, id, text, common);
@@ -219,6 +201,9 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     } else {
         client.remove_member(id).await.map_err(refused)?
     };
+    if !common.json {
+        peers_advice(&view, id).inspect(|line| output::note(line));
+    }
     if !args.wait {
         report(member.as_ref(), "leaves", "is leaving")?;
         return Ok(Exit::Done);
@@ -226,15 +211,14 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     if !common.json {
         output::note(&leaving(id));
     }
-    while newest(client).await?.member(id).is_some() {
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+    let has_left = |check: &Check| Ok(follow::have_left(&check.view, &[id])?.then_some(()));
+    follow::until(client, common.json, has_left).await?;
     report(None, "has left", "has left")?;
     Ok(Exit::Done)
 }
 
 async fn cancel_leave(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
-    let view = newest(client).await?;
+    let view = client.newest_view().await?;
     let member = find(&view, node)?;
     // The command may have been repeated.
     if member.state.is_to_go() {
@@ -260,8 +244,8 @@ async fn set_capacity(
     common: &Common,
 ) -> Result<Exit, Failure> {
     let id = find(&client.view(), node)?.id;
-    let space = space::of_change(client, RingChange::Capacity(id, capacity)).await;
-    let warnings = confirmation.check(&[], &client.view(), space, common.json)?;
+    let change = RingChange::Capacity(id, capacity);
+    let warnings = confirmation.plan(client, change, common.json).await?;
     let changes = MemberChanges {
         capacity: Some(capacity),
         ..MemberChanges::default()
@@ -283,7 +267,7 @@ async fn set_maintenance(
     on: bool,
     common: &Common,
 ) -> Result<Exit, Failure> {
-    let id = find(&*newest(client).await?, node)?.id;
+    let id = find(&*client.newest_view().await?, node)?.id;
     client.set_maintenance(id, on).await.map_err(refused)?;
     let view = client.view();
     let member = view.member(id);
@@ -300,13 +284,6 @@ async fn set_maintenance(
         );
     }
     Ok(Exit::Done)
-}
-
-/// Fetches the newest view.
-async fn newest(client: &Client) -> Result<std::sync::Arc<View>, Failure> {
-    // Listing the buckets refreshes the view.
-    client.buckets().await?;
-    Ok(client.view())
 }
 
 fn show(member: Option<&Member>, id: NodeId, what: &str, common: &Common) -> Result<(), Failure> {

@@ -1,20 +1,11 @@
 //! Puts the projected disk use of the nodes into words and JSON.
 
 use super::cluster::status::counted;
-use annulet::Client;
-use annulet::admin::{MemberStatus, NodeId, NodeSpace, RingChange, View, disks};
+use annulet::admin::{MemberStatus, NodeId, NodeSpace, View, disks};
 use annulet_ring::rebalance::projection::{Limit, Projector};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-
-/// The warnings about a change to the nodes. A change that cannot be planned has none, and fails
-/// with its own error.
-pub(crate) async fn of_change(client: &Client, change: RingChange) -> Vec<String> {
-    let plan = client.plan(&[change]).await;
-    let lines = plan.map(|plan| warnings(&client.view(), &plan.space));
-    lines.unwrap_or_default()
-}
 
 /// The nodes that a rebalance would overfill, and what follows from that.
 pub(crate) fn warnings(view: &View, space: &[NodeSpace]) -> Vec<String> {

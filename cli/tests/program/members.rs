@@ -1,6 +1,8 @@
 //! Membership operations on nodes that are configured by flags alone: one node bootstraps a
 //! cluster, others join, one is lost, and finally only the first remains.
 
+mod changes;
+
 use crate::support::{Place, Running, listen, reserve_addresses, wait_until};
 use serde_json::Value;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -12,7 +14,7 @@ struct Server {
     id: String,
 }
 
-/// Starts a node that advertises `address` and listens on all interfaces.
+/// Starts a node that listens on all interfaces, and by default advertises `address`.
 fn start(place: &Place, address: SocketAddr, membership: &[&str]) -> Running {
     let any: IpAddr = match address.ip() {
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -23,14 +25,10 @@ fn start(place: &Place, address: SocketAddr, membership: &[&str]) -> Running {
     let advertised = address.to_string();
     let common = "serve --ca certs/ca.pem --cert certs/kv.pem --key certs/kv.key --log warn";
     let mut args: Vec<_> = common.split(' ').collect();
-    args.extend([
-        "--data",
-        &data,
-        "--listen",
-        &listen,
-        "--advertise",
-        &advertised,
-    ]);
+    args.extend(["--data", &data, "--listen", &listen]);
+    if !membership.contains(&"--advertise") {
+        args.extend(["--advertise", &advertised]);
+    }
     args.extend(membership);
     Running::start(place.command(&args))
 }
@@ -108,9 +106,17 @@ fn long_tier_nodes_started_with_flags_join_are_replaced_and_leave() {
     assert_eq!(of(&second), (2.into(), "b".into()));
     assert_eq!(of(&third), (3.into(), "".into()));
 
-    let replaced = node(&["replace", &second.address, &third.address, "--wait"]);
+    let replaced = node(&[
+        "replace",
+        &second.address,
+        &third.address,
+        "--wait",
+        "--yes",
+    ]);
     assert_eq!(replaced["result"], "has left");
-    let left = place.run(&["node", "leave", &third.id, "--wait"]).expect(0);
+    let left = place
+        .run(&["node", "leave", &third.id, "--wait", "--yes"])
+        .expect(0);
     assert_eq!(left.text(), format!("node {} has left", third.id));
     assert!(left.stderr.contains("the rebalance progress"), "{left:?}");
     assert_eq!(members(&place).len(), 1);

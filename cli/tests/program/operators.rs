@@ -29,11 +29,11 @@ fn long_tier_a_decommission_below_the_replicas_warns_and_dev_restarts_without_th
     let dev = Dev::start_with(&[], Place::new());
     let [first, second, third] = [0, 1, 2].map(|at| dev.servers[at].1.clone());
     run(&dev.place, "put k v").expect(0);
-    let left = run(&dev.place, &format!("node leave {first} --json")).expect(0);
+    let left = run(&dev.place, &format!("node leave {first} --json --yes")).expect(0);
     let two = "the cluster will have 2 nodes, fewer than the replicas of 1 bucket (default)";
     assert_eq!(left.object()["warnings"][0], two);
     assert_eq!(left.stderr, "");
-    let left = run(&dev.place, &format!("node leave {third}")).expect(0);
+    let left = run(&dev.place, &format!("node leave {third} --yes")).expect(0);
     assert!(left.stderr.contains("one copy remains"), "{left:?}");
     run(&dev.place, "cluster status --wait --timeout 150").expect(0);
 

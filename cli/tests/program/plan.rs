@@ -234,6 +234,7 @@ fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
         &zone,
         "--leave",
         &dev.servers[1].1,
+        "--yes",
     ];
     let refused = dev.run(&args);
     assert_ne!(refused.code, 0, "{refused:?}");

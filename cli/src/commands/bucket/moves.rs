@@ -48,7 +48,7 @@ pub(crate) struct MoveArgs {
     #[arg(long, conflicts_with_all = ["replicas", "regions", "dry_run"])]
     cancel: bool,
     /// Do not ask for confirmation if cancelling leaves the bucket with fewer copies. Without a
-    /// terminal, or with --json, there is no prompt
+    /// terminal, or with --json, that needs this flag
     #[arg(long, requires = "cancel")]
     yes: bool,
     /// Show the progress once, and do not wait for the end
@@ -78,11 +78,8 @@ pub(super) async fn run(client: &Client, args: MoveArgs, common: &Common) -> Res
     let mut object = json!({});
     if args.cancel {
         let warnings = Vec::from_iter(redundancy::of_cancel(&client.view(), bucket.number));
-        if common.json {
-            object["warnings"] = json!(warnings);
-        } else {
-            redundancy::confirm(&warnings, "cancel", args.yes)?;
-        }
+        let warnings = redundancy::confirm(&warnings, &[], "cancel", args.yes, common.json)?;
+        object["warnings"] = json!(warnings);
         client
             .cancel_bucket_move(name)
             .await

@@ -1,16 +1,15 @@
 //! `annulet cluster apply`: shows the rebalance plan, then applies the changes.
 
+use super::follow::{self, Check};
 use super::plan::{self, PlanArgs};
-use super::status;
+use crate::commands::membership;
 use crate::commands::redundancy::RedundancyArgs;
-use crate::commands::{membership, space};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
-use annulet::admin::{Member, MemberChanges, NodeId, Progress, View};
+use annulet::admin::{Member, MemberChanges, NodeId, View};
 use clap::Args;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub(crate) struct ApplyArgs {
@@ -22,9 +21,6 @@ pub(crate) struct ApplyArgs {
     #[command(flatten)]
     redundancy: RedundancyArgs,
 }
-
-/// The interval at which `--wait` polls.
-const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// One change and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +90,8 @@ impl ApplyArgs {
 pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result<Exit, Failure> {
     let view = client.newest_view().await?;
     let (present, gone) = split(&view, &args.plan);
-    let rebalance = client.plan(&present.changes(&view)?).await?;
+    let changes = present.changes(&view)?;
+    let rebalance = client.plan(&changes).await?;
     let mut steps = steps(&view, &present, &gone)?;
     if !json {
         plan::text(&view, &rebalance, &plan::troubles(client).await)?;
@@ -104,15 +101,22 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
         Action::ListLength(_) | Action::Set(..) | Action::Gone => None,
     });
     let leaving: Vec<_> = leaving.collect();
-    let space = space::warnings(&view, &rebalance.space);
-    let warnings = args.redundancy.check(&leaving, &view, space, json)?;
+    let warnings = (args.redundancy).check(&view, &changes, Some(&rebalance), json)?;
     let failed = make(client, &mut steps, json).await;
+    if failed.is_none() && !json {
+        let advice = leaving
+            .iter()
+            .filter_map(|id| membership::peers_advice(&view, *id));
+        advice.for_each(|line| output::note(&line));
+    }
     // An unknown id belongs to a node that has left. An unknown address may be an alias of a node
     // that still holds data, so reporting success could lead the operator to stop that node.
     let in_doubt = gone.iter().any(|node| node.parse::<NodeId>().is_err());
     let mut still = None;
     let waited = match (&failed, args.wait) {
-        (None, true) => wait(client, json).await.map(|()| still = Some(true)),
+        (None, true) => wait(client, &leaving, json)
+            .await
+            .map(|()| still = Some(true)),
         _ => Ok(()),
     };
     if json {
@@ -306,29 +310,17 @@ fn to_json(step: &Step) -> Value {
 }
 
 /// Waits until the rebalance has finished and all decommissioned nodes have left.
-async fn wait(client: &Client, json: bool) -> Result<(), Failure> {
-    let mut said = String::new();
-    loop {
-        let progress = client.progress().await?;
-        if is_over(&client.view(), &progress) {
-            return if json {
-                Ok(())
-            } else {
-                output::line("the rebalance has finished")
-            };
-        }
-        let now = status::still_to_do(&progress);
-        if !json && now != said {
-            output::note(&now);
-            said = now;
-        }
-        tokio::time::sleep(POLL_EVERY).await;
+async fn wait(client: &Client, leaving: &[NodeId], json: bool) -> Result<(), Failure> {
+    let is_over = |Check { view, progress, .. }: &Check| {
+        let is_leaving = view.members.iter().any(|member| member.state.is_to_go());
+        let is_over = follow::have_left(view, leaving)? && !is_leaving && progress.is_still();
+        Ok(is_over.then_some(()))
+    };
+    follow::until(client, json, is_over).await?;
+    if json {
+        return Ok(());
     }
-}
-
-fn is_over(view: &View, progress: &Progress) -> bool {
-    let leaves = |member: &Member| member.state.is_to_go();
-    progress.is_still() && !view.members.iter().any(leaves)
+    output::line("the rebalance has finished")
 }
 
 #[cfg(test)]

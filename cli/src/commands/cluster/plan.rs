@@ -90,7 +90,9 @@ impl PlanArgs {
             changes.push(RingChange::Zone(id(node)?, zone.clone()));
         }
         for node in &self.leave {
-            changes.push(RingChange::Leave(id(node)?));
+            // A node that is already leaving changes no plan, and may be gone before it is made.
+            let member = membership::find(view, node)?;
+            changes.extend((!member.state.is_to_go()).then_some(RingChange::Leave(member.id)));
         }
         changes.extend(self.list_length.map(RingChange::ListLength));
         for join in &self.join {
@@ -149,10 +151,7 @@ pub(super) async fn troubles(client: &Client) -> BTreeMap<NodeId, String> {
 fn node_name(view: &View, holder: PlanNode) -> String {
     match holder {
         PlanNode::Newcomer(number) => format!("new node {}", number + 1),
-        PlanNode::Member(id) => match view.member(id) {
-            Some(member) => member.address.clone(),
-            None => id.to_string(),
-        },
+        PlanNode::Member(id) => membership::short_name(view, id),
     }
 }
 
@@ -160,7 +159,7 @@ fn node_name(view: &View, holder: PlanNode) -> String {
 fn json_name(view: &View, holder: PlanNode) -> String {
     match holder {
         PlanNode::Newcomer(number) => format!("new server {}", number + 1),
-        PlanNode::Member(_) => node_name(view, holder),
+        PlanNode::Member(id) => space::address(view, id),
     }
 }
 
@@ -507,6 +506,27 @@ mod tests {
             ..ClusterFile::new(ClusterId([1; 16]), "test", members)
         };
         file.view().unwrap()
+    }
+
+    #[test]
+    fn repeated_leave_can_be_planned_after_its_node_has_left() {
+        let mut before = view(3);
+        let left = before.clone();
+        let mut members = before.members.to_vec();
+        members.push(annulet::admin::Member {
+            id: NodeId(5),
+            address: "kv-5:7400".into(),
+            state: annulet::admin::MemberState::Leaving,
+            ..members[0].clone()
+        });
+        before.members = members.into();
+        let args = PlanArgs {
+            leave: vec!["kv-5:7400".into()],
+            ..PlanArgs::default()
+        };
+        let changes = args.changes(&before).unwrap();
+        let plan = RebalancePlan::of(&left, &changes, &BTreeMap::new());
+        assert!(plan.unwrap().is_still());
     }
 
     #[test]

@@ -3,7 +3,9 @@
 
 pub(super) mod loss;
 
+use super::status::listed;
 use crate::args::Common;
+use crate::commands::membership::name;
 use crate::confirm::confirmed;
 use crate::failure::{Exit, Failure};
 use crate::output;
@@ -199,7 +201,7 @@ fn print_plan(
         .filter(|found| answers(&found.id))
         .count();
     let voters = reply.keepers.iter().filter(|voter| answers(voter)).count();
-    let next: Vec<_> = forced.keepers.iter().map(|id| address(view, *id)).collect();
+    let next: Vec<_> = forced.keepers.iter().map(|id| name(view, *id)).collect();
     output::line(&format!(
         "{there} of {all} nodes and {voters} of {} metadata voters are reachable.",
         reply.keepers.len()
@@ -213,11 +215,13 @@ fn print_plan(
         next.join(", ")
     ))?;
     if there < all {
+        let silent = reply.members.iter().filter(|found| found.newest.is_none());
+        let silent: Vec<_> = silent.map(|found| name(view, found.id)).collect();
         output::line(&format!(
-            "The {} unreachable nodes will be treated as PERMANENTLY LOST. Bucket and membership \
+            "The unreachable nodes will be treated as PERMANENTLY LOST: {}. Bucket and membership \
              changes that only they know are discarded, and a node that returns with such a change \
              exits. If they are only cut off, restore the network instead.",
-            all - there
+            listed(&silent)
         ))?;
     }
     Ok(())

@@ -1,12 +1,13 @@
 //! `annulet cluster repair`: starts a full repair on every node, and follows it.
 
 use super::status::{counted, listed};
+use crate::commands::membership::{is_replaced, short_name};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::progress::Progress;
 use crate::signals::StopSignals;
 use annulet::Client;
-use annulet::admin::{FullRepair, Repair, RepairProgress, RepairState};
+use annulet::admin::{FullRepair, Repair, RepairProgress, RepairState, View};
 use clap::Args;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -51,7 +52,7 @@ pub(super) async fn run(client: &Client, args: &RepairArgs, json: bool) -> Resul
             "interrupted while waiting; the repair continues on the nodes",
         ));
     }
-    incomplete(members).map_or(Ok(Exit::Done), Err)
+    incomplete(&client.view(), members).map_or(Ok(Exit::Done), Err)
 }
 
 /// Shows the progress until the repair ends or a signal arrives.
@@ -168,15 +169,20 @@ const PROBLEMS: [(RepairState, &str, Option<&str>); 4] = [
 ];
 
 /// The failure to report if the repair did not start or finish on some nodes.
-fn incomplete(members: &[RepairProgress]) -> Option<Failure> {
+fn incomplete(view: &View, members: &[RepairProgress]) -> Option<Failure> {
     let mut problems = Vec::new();
     let mut remedies = Vec::new();
     for (state, problem, remedy) in PROBLEMS {
         let nodes = members.iter().filter(|member| member.state == state);
-        let nodes: Vec<_> = nodes.map(|member| &member.address).collect();
-        if !nodes.is_empty() {
-            problems.push(format!("{problem} ({})", listed(&nodes)));
-            remedies.extend(remedy);
+        let (replaced, others) = nodes.partition(|member| is_replaced(view, member.id));
+        let groups: [(Vec<_>, _); 2] = [
+            (others, remedy),
+            (replaced, Some("wait until the replacement has finished")),
+        ];
+        for (nodes, remedy) in groups.iter().filter(|(nodes, _)| !nodes.is_empty()) {
+            let names: Vec<_> = nodes.iter().map(|one| short_name(view, one.id)).collect();
+            problems.push(format!("{problem} ({})", listed(&names)));
+            remedies.extend(*remedy);
         }
     }
     remedies.push("run the repair again");

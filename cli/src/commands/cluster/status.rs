@@ -12,13 +12,14 @@ mod repair;
 mod summary;
 mod unavailable;
 
+use crate::commands::membership::{is_replaced, name, short_name};
 use crate::commands::space::Outlook;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
 use annulet::admin::{FeatureStatus, RepairStatus};
 use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
-use annulet::{BucketPolicy, Client};
+use annulet::{BucketPolicy, Client, Error};
 use annulet_protocol::regions::includes;
 use blocked::Blocked;
 use clap::Args;
@@ -248,7 +249,7 @@ pub(in crate::commands) fn listed(names: &[impl Display]) -> String {
 /// The addresses of the first few nodes, and how many more there are of `count` in all.
 fn named(view: &View, nodes: &[NodeId], count: u64) -> String {
     let first = nodes.iter().take(ADDRESSES_LISTED);
-    let first: Vec<_> = first.map(|id| repair::address(view, *id)).collect();
+    let first: Vec<_> = first.map(|id| short_name(view, *id)).collect();
     match count.saturating_sub(first.len() as u64) {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
@@ -357,24 +358,44 @@ fn text(
     for member in members {
         let problems = member.health.iter().flat_map(health::problems);
         for problem in member.error.clone().into_iter().chain(problems) {
-            output::line(&format!("{}: {problem}", member.address))?;
+            output::line(&format!("{}: {problem}", short_name(view, member.id)))?;
         }
     }
     moving(view, progress)?;
-    for line in waits_for(view, progress) {
-        output::line(&line)?;
-    }
-    for id in corrupt(members) {
-        if let Some(member) = view.member(id) {
-            output::line(&unreadable(member))?;
-        }
-    }
-    for member in members.iter().filter(|one| one.state == "down") {
-        if membership(view, member) == "leaving" && member.share == 0.0 {
-            output::line(&pending_handoff(member.id, &member.address))?;
-        }
-    }
-    Ok(())
+    let lines = awaited_nodes(view, members, progress);
+    lines.iter().try_for_each(|line| output::line(line))
+}
+
+/// One line for each node that a move or a decommission waits for.
+fn awaited_nodes(view: &View, members: &[MemberStatus], progress: &Progress) -> Vec<String> {
+    let mut lines = waits_for(view, progress);
+    let corrupt = corrupt(members).into_iter();
+    lines.extend(corrupt.filter_map(|id| view.member(id)).map(unreadable));
+    let down = members.iter().filter(|one| one.state == "down");
+    let emptied = down.filter(|one| membership(view, one) == "leaving" && one.share == 0.0);
+    lines.extend(emptied.map(|one| pending_handoff(view, one.id)));
+    lines
+}
+
+/// Everything that holds up a rebalance or a decommission, in the words of the status.
+pub(super) async fn obstacles(
+    client: &Client,
+    view: &View,
+    members: &[MemberStatus],
+    progress: &Progress,
+) -> Result<Vec<String>, Error> {
+    let down = members.iter().filter(|member| member.state == "down");
+    let down: Vec<_> = down.map(|member| member.id).collect();
+    let mut lines = awaited_nodes(view, members, progress);
+    lines.extend(Outlook::of(view, members).obstacles(view));
+    lines.extend(Unavailable::of(view, &down).voters_line(view));
+    let blocked = Blocked::of(client, view, &down).await?;
+    lines.extend(
+        blocked
+            .iter()
+            .flat_map(|one| one.lines(view.table.partitions)),
+    );
+    Ok(lines)
 }
 
 /// The first line of the status.
@@ -433,10 +454,7 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
     if progress.moves.is_empty() {
         return Ok(());
     }
-    let place = |id: &NodeId| match view.member(*id) {
-        Some(member) => member.address.clone(),
-        None => id.to_string(),
-    };
+    let place = |id: &NodeId| short_name(view, *id);
     let differ = |some: &[NodeId], others: &[NodeId]| {
         let some = some.iter().filter(|id| !others.contains(id));
         match some.map(place).collect::<Vec<_>>() {
@@ -466,24 +484,27 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
 
 /// One line for each unreachable node that moves are waiting for.
 pub(crate) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
-    let waits_for = progress.waits_for.iter().map(|(id, moves)| {
-        let member = view.member(*id);
-        let address = member.map_or("", |member| member.address.as_str());
-        waiting(*id, address, *moves)
-    });
-    waits_for.collect()
+    let nodes = progress.waits_for.iter();
+    nodes
+        .map(|(id, moves)| waiting(view, *id, *moves))
+        .collect()
 }
 
 /// Advice on such a node. If only this client cannot reach it, the moves still proceed.
-fn waiting(id: NodeId, address: &str, moves: usize) -> String {
+fn waiting(view: &View, id: NodeId, moves: usize) -> String {
     let moves = match moves {
         1 => String::from("1 move needs"),
         more => format!("{more} moves need"),
     };
+    let remedy = if is_replaced(view, id) {
+        "its address is taken, so if it is not decommissioned shortly"
+    } else {
+        "if the other nodes cannot reach it either, restart it; if it is permanently lost"
+    };
     format!(
-        "{moves} node {id} ({address}), which is unreachable from this client: if the other \
-         nodes cannot reach it either, restart it; if it is permanently lost, run `annulet node \
-         leave {id}`"
+        "{moves} {}, which is unreachable from this client: {remedy}, run `annulet node leave \
+         {id}`",
+        name(view, id)
     )
 }
 
@@ -511,11 +532,16 @@ fn unreadable(member: &Member) -> String {
 }
 
 /// Explains why an unreachable node without partitions is still a member.
-fn pending_handoff(id: NodeId, address: &str) -> String {
+fn pending_handoff(view: &View, id: NodeId) -> String {
+    let remedy = if is_replaced(view, id) {
+        "; it is removed"
+    } else {
+        ", but is unreachable from this client: restart it now, because it may still have data to \
+         hand off; it is removed anyway"
+    };
     format!(
-        "node {id} ({address}) is being decommissioned and holds no partitions, but is \
-         unreachable from this client: restart it, because it may still have data to hand off; \
-         after ten minutes it is removed anyway"
+        "{} is being decommissioned and holds no partitions{remedy} after ten minutes at most",
+        name(view, id)
     )
 }
 
@@ -576,8 +602,7 @@ mod tests {
     use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
-    #[test]
-    fn lost_node_does_not_count_toward_the_replication_factor() {
+    fn three_nodes() -> View {
         let member = |id| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}:7400"),
@@ -587,7 +612,37 @@ mod tests {
         };
         let members = (1..=3).map(member).collect();
         let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
-        let mut view = file.view().unwrap();
+        file.view().unwrap()
+    }
+
+    #[test]
+    fn replaced_node_is_named_with_its_replacement_and_never_gets_a_restart() {
+        let mut view = three_nodes();
+        let [_, old, new] = [1, 2, 3].map(NodeId);
+        view.members[2].address = "kv-2:7400".into();
+        let advice = |view: &View| {
+            let voters = Unavailable::of(view, &[NodeId(1), old]).voters_line(view);
+            let voters = voters.unwrap().replace("Restart them: kv-1:7400.", "");
+            [waiting(view, old, 1), pending_handoff(view, old), voters]
+        };
+        for (state, relation) in [
+            (MemberState::Active, "shared with"),
+            (MemberState::Leaving, "replaced by"),
+        ] {
+            view.members[1].state = state;
+            for line in advice(&view) {
+                let name = format!("node {old} (kv-2:7400, {relation} node {new})");
+                assert!(line.contains(&name), "{line}");
+                assert!(!line.to_lowercase().contains("restart"), "{line}");
+            }
+        }
+        assert_eq!(short_name(&view, new), format!("node {new} (kv-2:7400)"));
+        assert_eq!(crate::commands::membership::peers_advice(&view, old), None);
+    }
+
+    #[test]
+    fn lost_node_does_not_count_toward_the_replication_factor() {
+        let mut view = three_nodes();
         assert!(under_replicated(&view).is_empty());
         view.members[2].state = MemberState::Lost;
         let said = under_replicated(&view)[0].text();
@@ -637,7 +692,7 @@ mod tests {
                       if the other nodes cannot reach it either, restart it; if it is permanently \
                       lost, run `annulet node leave 0000000000000003`";
         for (moves, need) in [(1, "1 move needs"), (12, "12 moves need")] {
-            let said = waiting(NodeId(3), "kv-3:7400", moves);
+            let said = waiting(&three_nodes(), NodeId(3), moves);
             assert_eq!(said, format!("{need} {advice}"));
         }
     }
@@ -666,9 +721,9 @@ mod tests {
         expect_shown(&under_replicated(&view)[0].text());
         expect_shown(&rows(&view, &[])[0].join("  "));
         expect_shown(&MOVE_COLUMNS.join("  "));
-        expect_shown(&waiting(NodeId(3), "10.0.0.3:7400", 12));
+        expect_shown(&waiting(&three_nodes(), NodeId(3), 12));
         expect_shown(&unreadable(&view.members[2]));
-        expect_shown(&pending_handoff(NodeId(3), "kv-3:7400"));
+        expect_shown(&pending_handoff(&three_nodes(), NodeId(3)));
 
         let mib = |hundredths: u64| Some(hundredths * (1 << 20) / 100);
         let mut progress = Progress::default();

@@ -3,6 +3,7 @@
 use super::status::{self, StatusArgs, counted, listed};
 use crate::args::Common;
 use crate::commands::bucket::moves::describe;
+use crate::commands::membership::{name, short_name};
 use crate::commands::space::Outlook;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
@@ -62,7 +63,7 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
         }
         *why = reason;
     };
-    let pause = || sleep(((clock::now() - started) / 10).clamp(PAUSE_MIN, PAUSE_MAX));
+    let pause = || pause(clock::now() - started);
     let client = loop {
         match options.connect_eagerly().await {
             Ok(client) => break client,
@@ -80,11 +81,16 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
     }
 }
 
+/// The pause before the next check of a wait that has lasted this long.
+pub(super) async fn pause(waited: Duration) {
+    sleep((waited / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+}
+
 /// The errors of a normal start are not shown for this long.
 const START_MAX: Duration = Duration::from_secs(30);
 
 /// The message and reason of an error that waiting can cure.
-fn transient(error: Error) -> Result<(String, Option<Reason>), Failure> {
+pub(super) fn transient(error: Error) -> Result<(String, Option<Reason>), Failure> {
     match error.kind() {
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => {
             Ok((error.message().to_owned(), error.reason()))
@@ -99,7 +105,8 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     let members = client.members().await;
     let view = client.view();
     let unwell = members.iter().filter(|member| member.state != "up");
-    let unwell = unwell.map(|member| format!("{} is {}", member.address, member.state));
+    let unwell =
+        unwell.map(|member| format!("{} is {}", short_name(&view, member.id), member.state));
     let progress = Progress::of(&view, &members);
     let found = membership_obstacle(&view, nodes)
         .or_else(|| some_of(unwell))
@@ -131,14 +138,7 @@ fn membership_obstacle(view: &View, nodes: usize) -> Option<String> {
         .members
         .iter()
         .filter(|member| member.state != MemberState::Active);
-    let changing = changing.map(|member| {
-        format!(
-            "node {} ({}) is {}",
-            member.id,
-            member.address,
-            member.state.as_str()
-        )
-    });
+    let changing = changing.map(|one| format!("{} is {}", name(view, one.id), one.state.as_str()));
     let count = view.members.len();
     some_of(changing).or_else(|| {
         let has = counted(count as u64, "node");
@@ -151,7 +151,7 @@ fn rebalancing(view: &View, progress: &Progress, members: &[MemberStatus]) -> St
     let left = status::still_to_do(progress);
     let warnings = members.iter().filter_map(|member| {
         let warning = member.error.as_ref()?;
-        Some(format!("{}: {warning}", member.address))
+        Some(format!("{}: {warning}", short_name(view, member.id)))
     });
     let warnings = warnings.chain(Outlook::of(view, members).obstacles(view));
     some_of(warnings).map_or(left.clone(), |warnings| format!("{left}; {warnings}"))

@@ -8,6 +8,7 @@ use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::rebalance::cleanup::is_awaited;
+use annulet_ring::rebalance::replacement::successor;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -171,7 +172,12 @@ impl BucketMoveStatus {
         };
         let groups = summary.cleaning.iter().filter(|group| is_meant(group.kind));
         self.waits_for = addresses(groups.flat_map(|group| &group.nodes).collect());
-        self.unreachable = addresses(summary.unreachable.iter().collect());
+        // The address of a replaced node is that of its running replacement.
+        let has_address = |node: &&NodeId| {
+            let member = view.member(**node);
+            member.is_some_and(|member| successor(view, member).is_none())
+        };
+        self.unreachable = addresses(summary.unreachable.iter().filter(has_address).collect());
     }
 }
 

@@ -42,7 +42,7 @@ async fn an_idle_client_follows_its_profile_or_its_view_cache_to_the_new_nodes()
     std::fs::remove_file(&cache).unwrap();
     let _other = idle_client(&cluster, "cache.toml", &cached).await;
     until("the new view is cached", async || cache.exists()).await;
-    cluster.run(&format!("node leave {} --wait", cluster.address(0)));
+    cluster.run(&format!("node leave {} --wait --yes", cluster.address(0)));
     cluster.kill(0);
 
     let with_seed = |name: &str, seed: String| {

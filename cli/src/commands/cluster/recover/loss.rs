@@ -1,7 +1,7 @@
 //! `annulet cluster recover --accept-loss NODE`: marks nodes as permanently lost, along with any
 //! data that only they held.
 
-use crate::commands::membership;
+use crate::commands::membership::{self, name};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::admin::{BucketLoss, Member, MemberState, NodeId, View};
@@ -44,17 +44,17 @@ impl Loss {
 
     /// Prints the consequences of accepting the loss.
     pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
-        let addresses: Vec<_> = self.members.iter().map(|m| m.address.as_str()).collect();
+        let names: Vec<_> = self.members.iter().map(|m| name(view, m.id)).collect();
         output::line(&format!(
             "These nodes will be marked as PERMANENTLY LOST, with all data that only they hold: \
              {}.",
-            addresses.join(", ")
+            names.join(", ")
         ))?;
-        for member in self.recovering.iter().filter_map(|id| view.member(*id)) {
+        for id in &self.recovering {
             output::line(&format!(
                 "{} is recovering from a crash: the writes that it lost, and that only these nodes \
                  had, stay lost.",
-                member.address
+                name(view, *id)
             ))?;
         }
         if self.buckets.is_empty() && self.recovering.is_empty() {
@@ -92,7 +92,7 @@ impl Loss {
             if !json {
                 output::line(&format!(
                     "{}: marked as lost; the cluster continues without the data that only it held",
-                    member.address
+                    name(&client.view(), member.id)
                 ))?;
             }
         }

@@ -3,10 +3,11 @@
 //! each other.
 
 use super::super::recover::loss;
+use crate::commands::membership::is_replaced;
 use crate::failure::Failure;
 use crate::output;
-use annulet::Client;
 use annulet::admin::{BucketLoss, MemberState, NodeId, View};
+use annulet::{Client, Error};
 use annulet_ring::rebalance::reconcile;
 use annulet_ring::rebalance::sources::CopyRules;
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ pub(super) struct Blocked {
     to_go: Vec<NodeId>,
     /// The unreachable nodes that are not leaving.
     to_stay: Vec<NodeId>,
+    /// Those of them whose address no replacement has taken.
+    to_restart: Vec<NodeId>,
     /// The buckets that have too few replicas without both groups.
     buckets: Vec<BucketLoss>,
     /// The number of partitions in which several replicas in `to_go` wait for each other.
@@ -35,7 +38,7 @@ impl Blocked {
         client: &Client,
         view: &View,
         silent: &[NodeId],
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Result<Option<Self>, Error> {
         let silent: Vec<_> = silent.iter().filter_map(|id| view.member(*id)).collect();
         if !silent.iter().any(|member| member.state.is_to_go()) {
             return Ok(None);
@@ -59,7 +62,9 @@ impl Blocked {
             groups = by_region.into_values().collect();
         }
         let shared = groups.iter().map(|group| shared(view, group)).max();
+        let to_restart = to_stay.iter().copied().filter(|id| !is_replaced(view, *id));
         let mut blocked = Self {
+            to_restart: to_restart.collect(),
             shared: shared.unwrap_or(0),
             buckets: Vec::new(),
             recovering: loss::recovering_beside(client, view, &to_go).await,
@@ -125,10 +130,10 @@ impl Blocked {
             "  The rebalance resumes when these nodes are reachable from the rest of the cluster."
                 .into(),
         );
-        if !self.to_stay.is_empty() {
-            let to_stay = ids(&self.to_stay).join(",");
+        if !self.to_restart.is_empty() {
+            let to_restart = ids(&self.to_restart).join(",");
             lines.push(format!(
-                "  Restart these nodes, which are not being decommissioned: {to_stay}"
+                "  Restart these nodes, which are not being decommissioned: {to_restart}"
             ));
         }
         if !self.to_go.is_empty() && !self.is_remote {
@@ -259,6 +264,7 @@ mod tests {
         let mut blocked = Blocked {
             to_go: vec![lost, also_lost],
             to_stay: vec![restarts],
+            to_restart: vec![restarts],
             buckets: Vec::new(),
             shared: 3,
             recovering: Vec::new(),

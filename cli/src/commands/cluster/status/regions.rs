@@ -1,6 +1,7 @@
 //! The writes that wait to be forwarded to each region, and the controller.
 
 use super::{addresses, counted, named, repair};
+use crate::commands::membership::short_name;
 use crate::output;
 use annulet::admin::{ClusterSummary, MemberState, MemberStatus, View};
 use indicatif::BinaryBytes;
@@ -30,7 +31,7 @@ pub(crate) fn summary_of(members: &[MemberStatus]) -> ClusterSummary {
 
 pub(super) fn lines(view: &View, summary: &ClusterSummary) -> Vec<String> {
     let controllers = summary.controllers.iter().map(|controller| {
-        let address = repair::address(view, controller.node);
+        let address = short_name(view, controller.node);
         let cut = &controller.unreachable;
         if cut.is_empty() {
             return format!("controller: {address}");

@@ -4,6 +4,7 @@
 mod tests;
 
 use super::{counted, listed};
+use crate::commands::membership::{is_replaced, short_name};
 use crate::units;
 use annulet::admin::{MemberRepair, NodeId, PurgeDelayCause as Cause, RepairStatus, View};
 use serde_json::{Value, json};
@@ -85,7 +86,7 @@ fn lagging(view: &View, status: &RepairStatus) -> Vec<String> {
             "repair lag: {} may be {} behind {}; check that it is up and that its peers reach it",
             listed(&nodes),
             duration(longest_ms),
-            address(view, peer)
+            short_name(view, peer)
         )
     };
     peers.into_iter().map(line).collect()
@@ -108,16 +109,21 @@ fn recovering(status: &RepairStatus) -> Vec<String> {
 
 /// One line for each cause.
 fn delays(view: &View, status: &RepairStatus) -> Vec<String> {
-    let mut causes = BTreeMap::<Cause, (BTreeSet<&str>, BTreeSet<String>)>::new();
+    let mut causes = BTreeMap::<(Cause, bool), (BTreeSet<&str>, BTreeSet<String>)>::new();
     for delay in status.purge_delays() {
         if let Some(bucket) = view.bucket(delay.bucket) {
-            let (buckets, nodes) = causes.entry(delay.cause).or_default();
+            let is_down = matches!(delay.cause, Cause::Unreachable | Cause::MemberUnreachable);
+            let replaced = is_down && delay.node.is_some_and(|node| is_replaced(view, node));
+            let (buckets, nodes) = causes.entry((delay.cause, replaced)).or_default();
             buckets.insert(&bucket.name);
-            nodes.extend(delay.node.map(|node| address(view, node)));
+            nodes.extend(delay.node.map(|node| short_name(view, node)));
         }
     }
-    let line = |(cause, (buckets, nodes)): (Cause, (BTreeSet<&str>, BTreeSet<String>))| {
-        let (reason, advice) = explain(cause);
+    let line = |((cause, replaced), (buckets, nodes)): (_, (BTreeSet<&str>, BTreeSet<String>))| {
+        let (reason, mut advice) = explain(cause);
+        if replaced {
+            advice = "it resumes when their replacement has finished";
+        }
         let noun = if buckets.len() == 1 {
             "bucket"
         } else {
@@ -180,11 +186,6 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
             "upgrade this CLI",
         ),
     }
-}
-
-pub(super) fn address(view: &View, id: NodeId) -> String {
-    let member = view.member(id);
-    member.map_or_else(|| format!("node {id}"), |member| member.address.clone())
 }
 
 /// A lag, rounded up to whole seconds.

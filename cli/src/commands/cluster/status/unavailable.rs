@@ -1,6 +1,7 @@
 //! Finds the operations that fail while nodes are unreachable: reads and writes that lack a quorum
 //! at their bucket's levels, and metadata changes that lack a majority of the voters.
 
+use crate::commands::membership::{is_replaced, short_name};
 use crate::failure::Failure;
 use crate::output;
 use annulet::admin::{NodeId, View};
@@ -19,8 +20,8 @@ const NAMED: usize = 5;
 pub(super) struct Unavailable<'a> {
     /// The groups of buckets in which some partitions have no quorum.
     buckets: Vec<BucketGroup<'a>>,
-    /// The addresses of the unreachable metadata voters; empty while a majority is reachable.
-    voters: Vec<&'a str>,
+    /// The unreachable metadata voters; empty while a majority is reachable.
+    voters: Vec<NodeId>,
 }
 
 /// Buckets with the same quorum requirements.
@@ -65,8 +66,7 @@ impl<'a> Unavailable<'a> {
         buckets.retain(|group| group.partitions > 0);
         let voters = &view.tip.keepers;
         let unreachable = voters.iter().filter(|voter| silent.contains(voter));
-        let unreachable = unreachable.filter_map(|voter| view.member(*voter));
-        let mut unreachable: Vec<_> = unreachable.map(|member| member.address.as_str()).collect();
+        let mut unreachable: Vec<_> = unreachable.copied().collect();
         if 2 * unreachable.len() < voters.len() {
             unreachable.clear();
         }
@@ -86,18 +86,28 @@ impl<'a> Unavailable<'a> {
     }
 
     pub(super) fn lines(&self, view: &View) -> Vec<String> {
-        let mut lines: Vec<_> = self.buckets.iter().map(|group| group.line(view)).collect();
-        if !self.voters.is_empty() {
-            lines.push(format!(
+        let buckets = self.buckets.iter().map(|group| group.line(view));
+        buckets.chain(self.voters_line(view)).collect()
+    }
+
+    pub(super) fn voters_line(&self, view: &View) -> Option<String> {
+        let sentence = |start: &str, replaced: bool| {
+            let voters = self.voters.iter();
+            let voters = voters.filter(|id| is_replaced(view, **id) == replaced);
+            let names: Vec<_> = voters.map(|id| short_name(view, *id)).collect();
+            (!names.is_empty()).then(|| format!("{start}: {}. ", names.join(", ")))
+        };
+        (!self.voters.is_empty()).then(|| {
+            format!(
                 "UNAVAILABLE: buckets and nodes cannot be changed, and rebalancing is paused, \
-                 because {} of {} metadata voters are unreachable from this client. Restart them: \
-                 {}. Only if they are permanently lost, run `annulet cluster recover`",
+                 because {} of {} metadata voters are unreachable from this client. {}{}Only if \
+                 they are permanently lost, run `annulet cluster recover`",
                 self.voters.len(),
                 view.tip.keepers.len(),
-                self.voters.join(", ")
-            ));
-        }
-        lines
+                sentence("Restart them", false).unwrap_or_default(),
+                sentence("Another node has the address of", true).unwrap_or_default()
+            )
+        })
     }
 
     pub(super) fn to_json(&self, view: &View) -> Value {

@@ -153,7 +153,10 @@ async fn long_tier_move_waits_and_says_why_when_its_target_loses_nodes() {
     cluster.kill(5);
     succeed(&cluster, "bucket move orders --regions us --no-wait");
     for node in [5, 4] {
-        let text = succeed(&cluster, &format!("node leave {}", cluster.address(node)));
+        let text = succeed(
+            &cluster,
+            &format!("node leave {} --yes", cluster.address(node)),
+        );
         assert!(
             text.contains("fewer than the replicas of 1 bucket (orders)"),
             "{text}"
