@@ -1,6 +1,7 @@
 //! `annulet cluster`: founding, status, rebalancing, repair, recovery and cluster-wide settings.
 
 mod apply;
+pub(crate) mod follow;
 mod found;
 #[cfg(test)]
 mod guide;
