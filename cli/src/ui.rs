@@ -64,12 +64,12 @@ pub(crate) async fn run(args: UiArgs, common: &Common) -> Result<Exit, Failure> 
             .await;
         signals.interrupting(closing.finish()).await;
     };
-    let result = tokio::select! {
-        () = serve => Ok(Exit::Done),
-        Err(failure) = poller.run() => Err(failure),
-    };
+    tokio::select! {
+        () = serve => {}
+        never = poller.run() => match never {},
+    }
     client.close().await;
-    result
+    Ok(Exit::Done)
 }
 
 fn interval(text: &str) -> Result<Duration, String> {

@@ -41,6 +41,7 @@ FLAGS = [
 ]
 MARKUP = "<img src=x onerror=alert(1)>"
 ROWS = "#nodes tbody tr"
+NARROW = {"width": 390, "height": 800}
 
 
 @pytest.fixture(scope="module")
@@ -100,16 +101,37 @@ def cluster_in(build, root, zones):
 
 
 @contextmanager
-def dashboard(cluster):
+def dashboard(cluster, profile=None):
     """Runs `annulet ui`, and yields its process and its link."""
     command = cluster.build.command("--json", "ui", "--listen=127.0.0.1:0", "--interval=500ms")
     log = cluster.root / "ui"
-    with running(command, log, cluster.build.env(cluster.profile)) as process:
+    with running(command, log, cluster.build.env(profile or cluster.profile)) as process:
         yield process, await_output(process, log, '"url"')[0]["url"]
 
 
 def screenshot(page, name):
     page.screenshot(path=ROOT / f"target/dashboard/{name}.png", full_page=True)
+
+
+def screenshots(page, name):
+    """Takes one at each width, and checks that a narrow page needs no scrolling sideways."""
+    wide = page.viewport_size
+    screenshot(page, name)
+    page.set_viewport_size(NARROW)
+    screenshot(page, f"{name}-narrow")
+    assert page.evaluate("document.documentElement.scrollWidth") == NARROW["width"]
+    page.set_viewport_size(wide)
+
+
+def client_profile(cluster, name, *flags):
+    cluster.build.run("cert", "client", name, *flags, "--dir", cluster.root / "certs")
+    profile = cluster.root / f"{name}.toml"
+    profile.write_text(cluster.profile.read_text().replace("admin.", f"{name}."))
+    return profile
+
+
+def visit(page, name):
+    page.get_by_role("navigation").get_by_role("link", name=name).click()
 
 
 def tile(page, title):
@@ -205,7 +227,7 @@ def test_a_bucket_move_shows_its_progress(
             expect(bar).to_have_attribute("value", re.compile(r"^0\.\d+$"))
             expect(page.locator("#rebalance")).to_be_hidden()
             screenshot(page, "bucket-move")
-            page.get_by_role("link", name="Buckets").click()
+            visit(page, "Buckets")
             expect(bucket_cells(page, MARKUP, "Name").locator(".pill")).to_have_text("moving")
             expect(page.locator("#buckets .pill")).to_have_count(1)
             assert page.locator("main img").count() == 0
@@ -213,7 +235,7 @@ def test_a_bucket_move_shows_its_progress(
             cluster.start(3)
             expect(bucket_cells(page, MARKUP, "Replicas")).to_have_text("2")
             expect(page.locator("#buckets .pill")).to_have_count(0)
-            page.get_by_role("link", name="Cluster").click()
+            visit(page, "Cluster")
             expect(tile(page, "Nodes up")).to_be_visible()
             expect(panel).to_be_hidden()
 
@@ -278,10 +300,10 @@ def test_names_keys_and_values_are_shown_as_text(current, tmp_path, page, expect
             page.goto(link)
             expect(page.locator(".legend")).to_contain_text(MARKUP)
             expect(page.locator("#nodes")).to_contain_text(MARKUP)
-            page.get_by_role("link", name="Buckets").click()
+            visit(page, "Buckets")
             expect(bucket_cells(page, MARKUP, "Regions", "Keys")).to_have_text(["all", "64"])
             screenshot(page, "buckets")
-            bucket_cells(page, MARKUP, "Name").get_by_role("button").click()
+            bucket_cells(page, MARKUP, "Name").get_by_role("link").click()
 
             keys, value = page.locator("#key-list button"), page.locator("#value")
             expect(keys).to_have_count(50)
@@ -354,7 +376,7 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     move = {"partition": 70, "from": [MARKUP], "to": ["kv-1.example.net:7400"], "copied": 0.4}
     left = {"copies_left": 25, "bytes_left": 5 << 30, "seconds_left": 90, "bytes_per_second": 6e7}
     rebalance = {"copies_total": 100, "moving": 1, "moves": [move], **left}
-    status.update(outages=[], warnings=[], rebalance=rebalance)
+    status.update(down=[], outages=[], warnings=[], rebalance=rebalance)
     status["rings"][0]["moving"] = [1]
     headers = {"Age": "0"}
     page.route("**/api/status?*", lambda route: route.fulfill(json=status, headers=headers))
@@ -387,9 +409,7 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     page.get_by_label("Ring layout").select_option("partitions")
     expect(page.locator("#ring-caption")).to_contain_text("One partition in 64 is drawn")
     expect(page.locator("#ring path.moving")).to_have_attribute("d", re.compile("^M"))
-    page.set_viewport_size({"width": 390, "height": 800})
-    screenshot(page, "thousand-narrow")
-    assert page.evaluate("document.documentElement.scrollWidth") == 390
+    screenshots(page, "thousand-filtered")
     headers["Age"] = "60"
     expect(page.locator("#health")).to_have_text("Stale")
 
@@ -401,7 +421,7 @@ def test_workers_show_their_backlog_and_last_error(current, page, expect, tmp_pa
         cluster.cli("put", "k", "v")
         with dashboard(cluster) as (_, url):
             page.goto(url)
-            page.get_by_role("link", name="Workers").click()
+            visit(page, "Workers")
             cells = page.locator("#workers tr", has_text=re.compile("^hints")).locator("td")
             expect(cells.nth(3)).to_have_text(re.compile("^[1-9] records$"))
             expect(cells.nth(4)).to_contain_text("a request to node")
@@ -415,7 +435,7 @@ def test_load_names_the_busy_bucket_and_its_certificate(current, page, expect, t
         cluster.kill(3)
         with dashboard(cluster) as (_, url):
             page.goto(url)
-            page.get_by_role("link", name="Load").click()
+            visit(page, "Load")
             expect(page.locator("#load-state")).to_contain_text("No requests on 2 of 3 nodes")
             again = page.get_by_role("button", name="Sample again")
             again.click()
@@ -436,7 +456,7 @@ def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, t
         cluster.cli("get", "k", "--bucket", "pages")
         with dashboard(cluster) as (_, url):
             page.goto(url)
-            page.get_by_role("link", name="Buckets").click()
+            visit(page, "Buckets")
 
             def cells(name):
                 return bucket_cells(page, name, "Limit", "Used", "Evictions", "Hit ratio")
@@ -447,3 +467,243 @@ def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, t
             expect(page.locator("#buckets .bar.warning")).to_have_text("93.8%")
             screenshot(page, "limits")
             expect(cells("pages")).to_have_text(["10 KiB (evict)", "37.5%", "0", "100%"])
+
+
+@pytest.fixture
+def cluster(current, tmp_path):
+    with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
+        cluster.start(*NODES)
+        yield cluster
+
+
+def test_a_revoked_certificate_shows_the_reason_until_it_is_replaced(cluster, page, expect):
+    profile = client_profile(cluster, "shop")
+    cluster.await_feature_level(cluster.build)
+    with dashboard(cluster, profile) as (_, link):
+        page.goto(link)
+        health, notice = page.locator("#health"), page.get_by_role("alert")
+        expect(health).to_have_text("Healthy")
+        cluster.cli("cert", "revoke", cluster.root / "certs/shop.pem")
+        expect(notice).to_contain_text("the certificate of `shop` was revoked")
+        expect(notice).to_contain_text("to do: use a profile")
+        expect(health).to_have_text("Stale")
+        screenshots(page, "revoked")
+        page.reload()
+        expect(notice).to_contain_text("was revoked")
+        expect(page.locator("main")).to_be_hidden()
+        client_profile(cluster, "shop", "--force")
+        expect(health).to_have_text("Healthy")
+        expect(notice).to_be_hidden()
+
+
+def test_a_scoped_certificate_leaves_the_health_unknown(cluster, page, expect):
+    profile = client_profile(cluster, "shop", "--read", "carts")
+    with dashboard(cluster, profile) as (_, link):
+        page.goto(link)
+        expect(page.locator("#health")).to_have_text("Health unknown")
+        role = "require role client or admin"
+        expect(page.locator("#problems")).to_contain_text(role)
+        assert role in cluster.build.run("cluster", "status", profile=profile).stdout
+        screenshots(page, "scoped")
+        for name in ("Buckets", "Workers"):
+            visit(page, name)
+            expect(page.locator(".advice:visible")).to_contain_text(role)
+        visit(page, "Keys")
+        expect(page.locator("#key-list")).to_contain_text("a profile that has access to this")
+
+
+def test_a_node_that_is_down_has_the_same_remedy_as_in_the_cli(cluster, page, expect):
+    def line_of_status(*flags):
+        status = cluster.build.run("cluster", "status", *flags, profile=cluster.profile).stdout
+        return next((line for line in status.splitlines() if "down or unreachable" in line), "")
+
+    cluster.kill(3)
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        line = line_of_status()
+        assert "start it" in line
+        assert "`annulet node leave NODE`" in line
+        expect(page.locator("#problems li").first).to_have_text(line.replace("`", ""))
+        wait_for("the summary", lambda: line_of_status("--summary") == line)
+        expect(page.locator("#tiles div", has_text="Data")).to_contain_text("unknown for 1 node")
+        screenshots(page, "down")
+
+
+def test_each_sibling_shows_its_own_expiry(cluster, page, expect):
+    cluster.cli("bucket", "create", "carts", "--mode", "siblings")
+    cluster.cli("put", "--bucket", "carts", "cart", "apples")
+    cluster.cli("put", "--bucket", "carts", "cart", "pears", "--ttl", "1h")
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Keys")
+        page.get_by_role("button", name="cart", exact=True).click()
+        for value, expiry in [("apples", "Never expires"), ("pears", "Expires at 2")]:
+            expect(page.locator(f'#value p:has(+ pre:text("{value}"))')).to_contain_text(expiry)
+        screenshots(page, "siblings")
+
+
+def test_back_and_reload_keep_the_bucket_prefix_page_and_key(cluster, page, expect):
+    users = "users &?#=%`"
+    for name in (users, "carts"):
+        cluster.cli("bucket", "create", name, "--mode", "lww")
+    cluster.cli("mput", "--bucket", users, *(f"a+b {number}=v" for number in range(110)), "z=v")
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Buckets")
+        page.get_by_role("link", name=users).click()
+        bucket, search = page.get_by_label("Bucket", exact=True), page.get_by_label("Key or prefix")
+        keys = page.locator("#key-list button")
+        search.fill("a+b ")
+        search.press("Enter")
+        for _ in range(2):
+            page.get_by_role("button", name="Next").click()
+        expect(keys).to_have_count(10)
+        key = keys.last.inner_text()
+        keys.last.click()
+        bucket.select_option("carts")
+        expect(keys).to_have_count(0)
+        for step in (page.go_back, page.reload, lambda: (visit(page, "Load"), visit(page, "Keys"))):
+            step()
+            expect(bucket).to_have_value(users)
+            expect(search).to_have_value("a+b ")
+            expect(page.locator("#key-page")).to_have_text("Page 3")
+            expect(page.locator("#key-list [aria-current]")).to_have_text(key)
+            expect(page.locator("#value dd").first).to_have_text(key)
+        page.get_by_role("button", name="First page").click()
+        expect(keys).to_have_count(50)
+
+        cluster.cli("bucket", "delete", users, "--yes")
+        page.reload()
+        expect(page.locator("#key-list")).to_contain_text(f"`{users}` does not exist")
+        expect(bucket).to_have_value(users)
+
+
+def test_a_reload_keeps_the_filters_and_the_order(cluster, page, expect):
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        page.get_by_label("Zone", exact=True).select_option("b")
+        page.get_by_label("Filter nodes").fill("up")
+        page.get_by_label("Ring layout").select_option("partitions")
+        for _ in range(2):
+            page.get_by_role("button", name="Share").click()
+        page.reload()
+        expect(page.locator(ROWS)).to_contain_text([cluster.addresses[2]])
+        expect(page.locator(ROWS)).to_have_count(1)
+        expect(page.get_by_label("Filter nodes")).to_have_value("up")
+        expect(page.locator("#ring-caption")).to_contain_text("Partitions in hash order")
+        expect(page.locator('#nodes [aria-sort="ascending"]')).to_have_text("Share")
+        visit(page, "Buckets")
+        page.get_by_label("Filter buckets").fill("none")
+        page.reload()
+        expect(page.locator("#buckets")).to_contain_text("Nothing matches the filter")
+        # A link that was mistyped still opens the page.
+        page.goto(link.partition("#")[0] + "#cluster?zone=x&nodes-page=-x&nodes-sort=%&ring=%ff")
+        expect(page.locator(ROWS)).to_have_count(3)
+
+
+def test_a_displayed_key_is_found_when_it_is_pasted(cluster, tmp_path, page, expect):
+    names = {
+        rb"C:\dir\file": r"C:\dir\file",
+        rb"\\host\x64": r"\\host\x64",
+        rb"a\xff\u{9}": r"a\x5cxff\x5cu{9}",
+        b"a\xff\t\\\xfe": r"a\xff\x09\\xfe",
+        "é\n\u00a0😀 ".encode(): r"é\u{a}\u{a0}😀 ",
+    }
+    with (tmp_path / "rows.jsonl").open("w") as file:
+        for key in names:
+            row = {"key_base64": base64.b64encode(key).decode(), "value": key.hex()}
+            print(json.dumps(row), file=file)
+    cluster.cli("import", tmp_path / "rows.jsonl")
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Keys")
+        keys, search = page.locator("#key-list button"), page.get_by_label("Key or prefix")
+        expect(keys).to_have_count(len(names))
+        assert sorted(keys.all_text_contents()) == sorted(names.values())
+        for key, name in names.items():
+            search.fill(name)
+            search.press("Enter")
+            expect(keys).to_have_text([name])
+            page.get_by_role("button", name="Open exact key").click()
+            expect(page.locator("#value pre")).to_have_text(key.hex())
+        search.fill(r"C:\x86")
+        page.get_by_role("button", name="Open exact key").click()
+        expect(page.locator("#value")).to_contain_text(r"write \x5c for their backslash")
+
+
+def test_a_narrow_screen_scrolls_to_what_was_chosen(cluster, page, expect):
+    cluster.cli("put", "k", "v")
+    page.set_viewport_size(NARROW | {"height": 600})
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        page.locator(".legend").get_by_role("button", name=cluster.addresses[2]).click()
+        expect(page.locator(ROWS)).to_be_in_viewport()
+        visit(page, "Keys")
+        page.locator("#key-list button").click()
+        expect(page.locator("#value pre")).to_be_in_viewport(ratio=1)
+        page.screenshot(path=ROOT / "target/dashboard/tapped.png")
+        page.reload()
+        expect(page.locator("#value pre")).to_be_in_viewport(ratio=1)
+
+
+def test_a_page_without_data_names_the_cause(cluster, page, expect):
+    with dashboard(cluster, client_profile(cluster, "shop")) as (_, link):
+        page.goto(link)
+        advice = page.locator(".advice:visible")
+        visit(page, "Load")
+        expect(advice).to_contain_text("with a profile that has role admin")
+        screenshots(page, "load-refused")
+        cluster.kill(*NODES)
+        for name in ("Buckets", "Workers"):
+            visit(page, name)
+            expect(advice).to_contain_text(re.compile("3 of 3 nodes did not report.*refused"))
+        expect(page.locator("#workers .empty")).to_have_text("No node has reported its workers.")
+        screenshots(page, "workers-down")
+        for name in ("Load", "Keys"):
+            visit(page, name)
+            expect(page.locator(".page:visible")).to_contain_text(
+                "The Cluster page shows what to do", use_inner_text=True
+            )
+
+
+def test_the_focus_stays_on_its_row_or_button(cluster, page, expect):
+    for number in range(25):
+        cluster.cli("bucket", "create", f"z{number}", "--mode", "lww")
+    cluster.cli("mput", *(f"k{number}=v" for number in range(60)))
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Buckets")
+        names, focused = page.locator("#buckets a"), page.locator(":focus")
+        expect(names.first).to_have_text("default")
+        following = page.get_by_role("button", name="Next")
+        following.press("Enter")
+        expect(names).to_have_count(1)
+        expect(following).to_be_focused()
+        page.get_by_role("button", name="Previous").press("Enter")
+        names.first.focus()
+        cluster.cli("put", "k", "v" * 10_000, "--bucket", "z3")
+        expect(names.first).to_have_text("z3")
+        expect(focused).to_have_text("default")
+
+        page.keyboard.press("Enter")
+        expect(focused).to_have_id("page-keys")
+        keys = page.locator("#key-list button")
+        expect(keys).to_have_count(50)
+        following.press("Enter")
+        expect(keys).to_have_count(10)
+        expect(following).to_be_focused()
+        keys.last.press("Enter")
+        expect(page.locator("#value pre")).to_have_text("v")
+        expect(keys.last).to_be_focused()
+
+        visit(page, "Load")
+        again = page.get_by_role("button", name="Sample again")
+        expect(again).to_be_enabled()
+        again.press("Enter")
+        expect(again).to_be_enabled()
+        expect(again).to_be_focused()
+
+        visit(page, "Buckets")
+        names.first.focus()
+        cluster.cli("bucket", "delete", "z3", "--yes")
+        expect(focused).to_have_id("buckets")

@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "nodes.js",
     "overview.js",
+    "place.js",
     "ring.js",
     "style.css",
     "table.js",

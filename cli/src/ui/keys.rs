@@ -54,17 +54,16 @@ impl Keys {
             return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", why));
         };
         let values = if entry.is_merged {
-            std::slice::from_ref(&entry.value)
+            vec![(&entry.value, entry.expires_at_ms)]
         } else {
-            &entry.siblings[..]
+            entry.siblings_with_expiry().collect()
         };
-        let previews = values.iter().take(SIBLINGS_SHOWN).map(|value| {
-            let start = &value[..value.len().min(PREVIEW_BYTES)];
-            json!({ "bytes": value.len(), "start": BASE64.encode(start) })
+        let previews = values.iter().take(SIBLINGS_SHOWN).map(|(value, expiry)| {
+            let start = BASE64.encode(&value[..value.len().min(PREVIEW_BYTES)]);
+            json!({ "bytes": value.len(), "start": start, "expires_at_ms": expiry })
         });
         Ok(json!({
             "version": entry.version,
-            "expires_at_ms": entry.expires_at_ms,
             "count": values.len(),
             "values": previews.collect::<Vec<_>>(),
         }))

@@ -5,8 +5,8 @@ use super::snapshot::{Poll, Snapshot, Timeline};
 use crate::clock;
 use crate::commands::cluster::status::problems;
 use crate::failure::Failure;
-use annulet::Client;
 use annulet::admin::{MemberStatus, NodeId, RepairStatus};
+use annulet::{Client, Error, ErrorKind};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ pub(super) struct Poller {
     client: Client,
     /// `None`: it depends on the number of nodes.
     interval: Option<Duration>,
-    latest: watch::Sender<Option<Snapshot>>,
+    latest: watch::Sender<Result<Option<Snapshot>, String>>,
     /// When a browser last asked, on the monotonic clock.
     asked_at_ms: watch::Sender<u64>,
 }
@@ -29,28 +29,33 @@ impl Poller {
         Self {
             client,
             interval,
-            latest: watch::Sender::new(None),
+            latest: watch::Sender::new(Ok(None)),
             asked_at_ms: watch::Sender::new(now_ms()),
         }
     }
 
     /// The latest snapshot, or `None` during the first poll. Calling this keeps the poller awake.
-    pub(super) fn latest(&self) -> Option<Snapshot> {
+    /// If the latest poll failed, the error is the CLI's report of that.
+    pub(super) fn latest(&self) -> Result<Option<Snapshot>, String> {
         self.asked_at_ms.send_replace(now_ms());
         self.latest.borrow().clone()
     }
 
-    pub(super) async fn run(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn run(&self) -> Infallible {
         let mut asked_at_ms = self.asked_at_ms.subscribe();
         let mut timeline = Timeline::default();
         let mut sequence = 0;
         loop {
-            let poll = self.poll().await?;
-            let interval = poll.interval;
             sequence += 1;
-            let snapshot = timeline.advance(poll, sequence);
-            self.latest.send_replace(Some(snapshot));
-            tokio::time::sleep(interval).await;
+            let latest = match self.poll().await {
+                Ok(poll) => Ok(Some(timeline.advance(poll, sequence))),
+                Err(failure) => {
+                    timeline = Timeline::default();
+                    Err(failure.report(false).unwrap_or_default())
+                }
+            };
+            self.latest.send_modify(|shown| *shown = latest);
+            tokio::time::sleep(self.interval()).await;
             if now_ms().saturating_sub(*asked_at_ms.borrow_and_update()) > UNWATCHED_MS_MAX {
                 asked_at_ms.changed().await.ok();
                 // Otherwise the average over the pause would be charted as the current rate.
@@ -59,19 +64,24 @@ impl Poller {
         }
     }
 
+    fn interval(&self) -> Duration {
+        let by_size = INTERVAL_PER_NODE * self.client.view().members.len() as u32;
+        let by_size = by_size.clamp(INTERVAL_DEFAULT, INTERVAL_MAX);
+        self.interval.unwrap_or(by_size)
+    }
+
     async fn poll(&self) -> Result<Poll, Failure> {
         let (view, (mut members, repairs)) = tokio::join!(self.client.newest_view(), self.ask());
         view?;
         let view = self.client.view();
         members.retain(|member| view.member(member.id).is_some());
-        let metrics = self.scrape(&members).await;
+        let metrics = self.scrape(&members).await?;
         let has_hints = metrics.values().any(|metrics| metrics.hints > 0);
-        let by_size = INTERVAL_PER_NODE * view.members.len() as u32;
-        let by_size = by_size.clamp(INTERVAL_DEFAULT, INTERVAL_MAX);
         Ok(Poll {
+            unknown: problems::unknown(&self.client, &members, &repairs),
             outages: problems::outages(&self.client, &view, &members).await?,
             hints_by_target: self.hints_by_target(has_hints).await,
-            interval: self.interval.unwrap_or(by_size),
+            interval: self.interval(),
             time_ms: clock::since_epoch().as_millis() as u64,
             view,
             members,
@@ -91,14 +101,24 @@ impl Poller {
         (members.await, repairs.await)
     }
 
-    async fn scrape(&self, members: &[MemberStatus]) -> BTreeMap<NodeId, Metrics> {
+    /// Every role may read the metrics, so this fails if the nodes refuse the certificate itself.
+    async fn scrape(&self, members: &[MemberStatus]) -> Result<BTreeMap<NodeId, Metrics>, Error> {
         let reachable = members.iter().filter(|member| member.state != "down");
         let scrapes = stream::iter(reachable).map(|member| async move {
-            let text = self.client.node_metrics(member.id).await.ok()?;
-            Some((member.id, Metrics::parse(&text, now_ms())))
+            let text = self.client.node_metrics(member.id).await?;
+            Ok::<_, Error>((member.id, Metrics::parse(&text, now_ms())))
         });
-        let scrapes = scrapes.buffer_unordered(SCRAPES_MAX);
-        scrapes.filter_map(std::future::ready).collect().await
+        let mut scrapes = scrapes.buffer_unordered(SCRAPES_MAX);
+        let mut metrics = BTreeMap::new();
+        let mut refusal = None;
+        while let Some(scrape) = scrapes.next().await {
+            match scrape {
+                Err(error) if error.kind() == ErrorKind::Unauthorized => refusal = Some(error),
+                scrape => metrics.extend(scrape),
+            }
+        }
+        let refusal = refusal.filter(|_| metrics.is_empty());
+        refusal.map_or(Ok(metrics), Err)
     }
 
     async fn hints_by_target(&self, has_hints: bool) -> BTreeMap<NodeId, u64> {

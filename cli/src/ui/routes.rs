@@ -4,6 +4,7 @@ use super::assets;
 use super::keys::Keys;
 use super::poller::Poller;
 use super::session::Session;
+use super::snapshot::Snapshot;
 use crate::clock;
 use crate::commands::top;
 use annulet::Client;
@@ -69,7 +70,7 @@ impl Dashboard {
         self.session.check(&request.headers)?;
         match path {
             "/api/status" => self.status(query),
-            "/api/buckets" => Ok(match self.poller.latest() {
+            "/api/buckets" => Ok(match self.latest()? {
                 Some(snapshot) => document(snapshot.buckets),
                 None => reply::empty(StatusCode::NO_CONTENT),
             }),
@@ -80,13 +81,21 @@ impl Dashboard {
         }
     }
 
+    fn latest(&self) -> Result<Option<Snapshot>, Refusal> {
+        let latest = self.poller.latest();
+        latest.map_err(|report| Refusal::new(StatusCode::BAD_GATEWAY, "Failed", report))
+    }
+
     /// Samples the load, on as many nodes as can take their samples at a time.
     async fn load(&self) -> Result<Response, Refusal> {
         let view = self.client.view();
         let step = view.members.len().div_ceil(top::CONCURRENT_MAX).max(1);
         let nodes: Vec<_> = view.members.iter().step_by(step).collect();
         let sample = top::sample(&self.client, &nodes, LOAD_SAMPLE, LOAD_ROWS).await?;
+        let failure = sample.errors.first();
+        let failure = failure.map(|(address, error)| format!("{address}: {}", error.message()));
         let load = json!({
+            "failure": failure,
             "buckets": sample.buckets,
             "certificates": sample.certificates,
             "sampled": nodes.len() - sample.errors.len(),
@@ -98,7 +107,7 @@ impl Dashboard {
     /// The latest snapshot, unless the page already has it. `Age` tells the page if it is stale.
     fn status(&self, query: Option<&str>) -> Result<Response, Refusal> {
         let known = Query::parse(query, &["known"])?.parsed("known", str::parse::<u64>)?;
-        let Some(snapshot) = self.poller.latest() else {
+        let Some(snapshot) = self.latest()? else {
             return Ok(reply::empty(StatusCode::NO_CONTENT));
         };
         let mut response = if known == Some(snapshot.sequence) {

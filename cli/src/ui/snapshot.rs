@@ -3,11 +3,12 @@
 use super::metrics::Metrics;
 use super::traffic::Traffic;
 use crate::commands::bucket;
+use crate::commands::cluster::status::remedies::advised;
 use crate::commands::cluster::status::{counted, problems, regions};
 use crate::commands::cluster::workers;
 use annulet::BucketPolicy;
 use annulet::admin::{
-    BucketMoveStatus, MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View,
+    BucketMoveStatus, MemberStatus, MoveProgress, NodeId, Problem, Progress, RepairStatus, View,
 };
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -23,6 +24,7 @@ pub(super) struct Poll {
     pub(super) metrics: BTreeMap<NodeId, Metrics>,
     pub(super) hints_by_target: BTreeMap<NodeId, u64>,
     pub(super) outages: Vec<String>,
+    pub(super) unknown: Option<String>,
     pub(super) interval: Duration,
     /// Since the Unix epoch.
     pub(super) time_ms: u64,
@@ -60,6 +62,9 @@ impl Timeline {
             "cluster": view.cluster,
             "epoch": view.epoch,
             "partitions": view.table.partitions,
+            "down": problems::down(view, &problems::down_ids(&poll.members)),
+            "unknown": poll.unknown,
+            "unreported": unreported(&poll.repairs),
             "outages": shortened(&poll.outages),
             "warnings": shortened(&warnings),
             "nodes": nodes(&poll, &self.traffic),
@@ -107,6 +112,9 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
         let metrics = traffic.metrics.get(&member.id);
         let mut problems = problems::of_node(member);
         problems.extend(metrics.iter().flat_map(|one| alerts(one, poll.time_ms)));
+        if metrics.is_none() && member.state == "up" {
+            problems.push("its metrics could not be read; if this lasts, check its log".to_owned());
+        }
         json!({
             "id": member.id.to_string(),
             "address": member.address,
@@ -132,11 +140,24 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
     poll.members.iter().map(node).collect()
 }
 
+/// Why the workers and the buckets' sizes lack the figures of some nodes.
+fn unreported(repairs: &RepairStatus) -> Option<String> {
+    let members = repairs.members.iter();
+    let mut errors = members.filter_map(|one| Some((&one.address, one.report.as_ref().err()?)));
+    let (address, why) = errors.next()?;
+    let nodes = counted(repairs.members.len() as u64, "node");
+    let count = 1 + errors.count();
+    Some(format!(
+        "{count} of {nodes} did not report ({address}: {why})"
+    ))
+}
+
 /// The problems that only a node's metrics reveal.
 fn alerts(metrics: &Metrics, time_ms: u64) -> Vec<String> {
     let mut lines = Vec::new();
     if metrics.has_clock_skew {
-        lines.push("clock skew: it refuses client writes; synchronise its clock".to_owned());
+        let text = "clock skew: it refuses client writes";
+        lines.push(advised(Problem::ClockSkew, text));
     }
     if let count @ 1.. = metrics.corrupt_records {
         lines.push(format!(
@@ -147,9 +168,8 @@ fn alerts(metrics: &Metrics, time_ms: u64) -> Vec<String> {
     let days = expiry_s.saturating_sub(time_ms / 1_000).div_ceil(86_400);
     if days <= EXPIRY_WARNING_DAYS {
         let days = counted(days, "day");
-        lines.push(format!(
-            "its certificate or the CA expires within {days}; renew it"
-        ));
+        let text = format!("its certificate or the CA expires within {days}");
+        lines.push(advised(Problem::CertificateExpiry, &text));
     }
     lines
 }
@@ -285,6 +305,7 @@ mod tests {
             metrics: BTreeMap::new(),
             hints_by_target: BTreeMap::new(),
             outages: Vec::new(),
+            unknown: None,
             interval: Duration::from_secs(2),
             time_ms: 0,
         };

@@ -670,7 +670,7 @@ fn dev_directory_keeps_its_cluster_and_data_across_restarts() {
     assert_eq!(dev.servers.len(), 1);
     assert!(dev.profile.ends_with("here/profile.toml"));
     let status = dev.run(&["cluster", "status"]).expect(0);
-    let lacks = "under-replicated: bucket default asks for 3 replicas, the cluster has 1 node\n";
+    let lacks = "under-replicated: bucket default asks for 3 replicas, the cluster has 1 node; add";
     assert!(status.text().contains(lacks), "{status:?}");
     dev.run(&["put", "k", "v"]).expect(0);
     let second = dev.run(&["dev", "--dir", "here", "--port", "0"]).expect(3);

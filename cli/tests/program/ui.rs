@@ -119,7 +119,7 @@ fn keys_are_listed_and_values_cut(ui: &Ui, dev: &Dev) {
 
     let entry = ui.call("GET /api/value?bucket=default&key=a%26b%20c");
     let start = BASE64.encode(vec![0xff; 64 << 10]);
-    let expected = json!([{ "bytes": 100_000, "start": start }]);
+    let expected = json!([{ "bytes": 100_000, "start": start, "expires_at_ms": null }]);
     assert_eq!(entry.expect(200).json()["values"], expected);
     for (request, status) in [
         ("value?bucket=default&key=missing", 404),

@@ -8,6 +8,7 @@ mod features;
 mod health;
 pub(crate) mod problems;
 pub(crate) mod regions;
+pub(crate) mod remedies;
 mod repair;
 mod summary;
 mod unavailable;
@@ -131,14 +132,15 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     let view = client.view();
     let progress = Progress::of(&view, &members);
     let lacking = under_replicated(&view);
-    let silent = members.iter().filter(|member| member.state == "down");
-    let silent: Vec<_> = silent.map(|member| member.id).collect();
+    let silent = problems::down_ids(&members);
+    let unknown = problems::unknown(client, &members, &repairs);
     let unavailable = Unavailable::of(&view, &silent);
     let blocked = Blocked::of(client, &view, &silent).await?;
     let is_unwell = |node: &MemberStatus| node.state != UP || !problems::of_node(node).is_empty();
     let condition = Condition {
         has_outage: !unavailable.is_empty() || blocked.is_some(),
         is_degraded: members.iter().any(is_unwell)
+            || unknown.is_some() && !client.is_scoped()
             || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
     };
     let reported = regions::summary_of(&members);
@@ -162,6 +164,8 @@ async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     let lag = repair::summary(&repairs);
     let mut notes = vec![format!("feature level {level}, {lag}")];
     notes.extend(regions::lines(&view, &reported));
+    notes.extend(problems::down(&view, &silent));
+    notes.extend(unknown);
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
     notes.extend(problems::broken_links(&view, &members));
@@ -222,7 +226,8 @@ impl Lacking<'_> {
         };
         let servers = counted(self.servers as u64, "node");
         format!(
-            "under-replicated: bucket {name} asks for {replicas} replicas, {place} has {servers}"
+            "under-replicated: bucket {name} asks for {replicas} replicas, {place} has {servers}; \
+             add nodes, or keep fewer replicas with `annulet bucket move`"
         )
     }
 }
@@ -355,8 +360,7 @@ fn text(
     output::table(&rows(view, members))?;
     notes.iter().try_for_each(|line| output::line(line))?;
     for member in members {
-        let problems = member.health.iter().flat_map(health::problems);
-        for problem in member.error.clone().into_iter().chain(problems) {
+        for problem in problems::of_node(member) {
             output::line(&format!("{}: {problem}", member.address))?;
         }
     }
@@ -592,7 +596,7 @@ mod tests {
         view.members[2].state = MemberState::Lost;
         let said = under_replicated(&view)[0].text();
         assert!(
-            said.ends_with("asks for 3 replicas, the cluster has 2 nodes"),
+            said.contains("asks for 3 replicas, the cluster has 2 nodes; add nodes"),
             "{said}"
         );
     }

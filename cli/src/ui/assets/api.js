@@ -4,10 +4,12 @@
 export class Refusal extends Error {
   /**
    * @param {number} status
+   * @param {string} kind
    * @param {string} message
    */
-  constructor(status, message) {
+  constructor(status, kind, message) {
     super(message)
+    this.kind = kind
     this.status = status
   }
 }
@@ -32,13 +34,23 @@ export function get(path, parameters = {}) {
 }
 
 /**
- * The reason for a failed request, as a sentence.
+ * The reason for a failed request, and what to do.
  * @param {unknown} error
+ * @param {string} [needs] What the request requires of the profile's certificate.
  */
-export function explain(error) {
-  if (error instanceof Refusal) return `${error.message.replace(/^./, (c) => c.toUpperCase())}.`
-  return 'No response from `annulet ui`: check that it is still running.'
+export function explain(error, needs = 'access to this bucket') {
+  if (!(error instanceof Refusal)) {
+    return 'No response from `annulet ui`: check that it is still running.'
+  }
+  const reason = `${error.message.replace(/^./, (c) => c.toUpperCase())}.`
+  // With status 401, it is the dashboard that refuses the browser.
+  if (error.kind === 'Unauthorized' && error.status !== 401) {
+    return `${reason} Run \`annulet ui\` with a profile that has ${needs}.`
+  }
+  return error.status === 503 ? `${reason} ${SEE_CLUSTER}` : reason
 }
+
+export const SEE_CLUSTER = 'The Cluster page shows what to do.'
 
 /**
  * @param {string} method
@@ -50,7 +62,8 @@ async function send(method, url, token) {
   const response = await fetch(url, { method, headers, signal: AbortSignal.timeout(TIMEOUT_MS) })
   if (response.ok) return response
   const body = await response.json().catch(() => null)
-  throw new Refusal(response.status, body?.error?.message ?? `HTTP status ${response.status}`)
+  const { kind = '', message = `HTTP status ${response.status}` } = body?.error ?? {}
+  throw new Refusal(response.status, kind, message)
 }
 
 /**

@@ -2,23 +2,30 @@
 
 /** @import { Bucket } from './types.js' */
 /** @import { Column } from './table.js' */
-import { byId, dataOf, html } from './dom.js'
+import { byId, html, tell } from './dom.js'
 import * as format from './format.js'
-import { browse } from './keys.js'
+import { places } from './place.js'
 import { Table, barCell, numberColumn } from './table.js'
 
 /** @param {Bucket[]} latest */
 export function showBuckets(latest) {
   buckets = latest
   const text = filter.value.toLowerCase()
-  table.show(buckets.filter((bucket) => bucket.name.toLowerCase().includes(text)))
+  const matches = buckets.filter(({ name }) => format.visible(name).toLowerCase().includes(text))
+  table.show(matches, buckets.length > 0 ? 'Nothing matches the filter.' : 'There are no buckets.')
+  const advice = buckets.flatMap((bucket) => {
+    const { warning, remedy } = bucket.evict ? EVICTING : QUOTA
+    return (used(bucket) ?? 0) > warning ? [remedy] : []
+  })
+  tell(byId('bucket-advice', HTMLElement), [...new Set(advice)].join('\n'))
 }
 
 /** @param {Bucket} bucket */
 function nameCell({ name, moving }) {
-  const attributes = { class: 'link name', 'data-bucket': name, title: 'Browse its keys' }
+  const href = places.keys.link({ bucket: name })
+  const attributes = { href, class: 'name', 'data-focus': href, title: 'Browse its keys' }
   const mark = moving && html('span', { class: 'pill busy' }, 'moving')
-  return html('div', { class: 'bucket' }, html('button', attributes, format.visible(name)), mark)
+  return html('div', { class: 'bucket' }, html('a', attributes, format.visible(name)), mark)
 }
 
 /** @param {number | null} bytes */
@@ -42,7 +49,7 @@ function used({ bytes, max_bytes }) {
 function usedCell(bucket) {
   const fraction = used(bucket)
   if (fraction === null) return format.UNKNOWN
-  const { warning, bad } = bucket.evict ? EVICTING_TONES : QUOTA_TONES
+  const { warning, bad } = bucket.evict ? EVICTING : QUOTA
   const tone = fraction >= bad ? 'bad' : fraction > warning ? 'warning' : ''
   return barCell(Math.min(fraction, 1), format.percent(fraction), tone)
 }
@@ -57,8 +64,20 @@ function textColumn(title, text) {
 }
 
 // The warnings match the alert rules. An evicting bucket is normally full.
-const QUOTA_TONES = { warning: 0.9, bad: 1 }
-const EVICTING_TONES = { warning: 1.1, bad: 1.25 }
+const QUOTA = {
+  warning: 0.9,
+  bad: 1,
+  remedy:
+    'A bucket is at or near its quota. ' +
+    'Delete keys, or raise it with `annulet bucket set NAME --max-bytes SIZE`.',
+}
+const EVICTING = {
+  warning: 1.1,
+  bad: 1.25,
+  remedy:
+    'A bucket is above its limit, because eviction is behind. ' +
+    'Resolve any problems on the Cluster page, or reduce its writes.',
+}
 
 /** @type {Column<Bucket>[]} */
 const COLUMNS = [
@@ -88,16 +107,9 @@ const COLUMNS = [
 
 /** @type {Bucket[]} */
 let buckets = []
-const root = byId('buckets', HTMLElement)
-const table = new Table(root, COLUMNS, COLUMNS.findIndex(({ title }) => title === 'Size'))
+const place = places.buckets
+const bySize = COLUMNS.findIndex(({ title }) => title === 'Size')
+const table = new Table(byId('buckets', HTMLElement), COLUMNS, bySize, place)
 const filter = byId('bucket-filter', HTMLInputElement)
-filter.addEventListener('input', () => {
-  table.rewind()
-  showBuckets(buckets)
-})
-root.addEventListener('click', (event) => {
-  const name = dataOf(event, 'bucket')
-  if (name === null) return
-  browse(name)
-  location.hash = 'keys'
-})
+place.bind(filter, 'filter', table.rewound)
+place.watch(() => buckets.length > 0 && showBuckets(buckets))

@@ -1,5 +1,7 @@
 // Building and updating elements. A string always becomes a text node, never markup.
 
+import { visible } from './format.js'
+
 /**
  * @typedef {Node | string | null | false} Child
  * @typedef {Record<string, string | number | boolean>} Attributes
@@ -38,11 +40,33 @@ export function byId(id, kind) {
 /**
  * Changes an element's children in place, so that a refresh keeps the focus and the selection.
  * New children may be discarded, so listen for their events on an ancestor: see `dataOf`.
- * @param {Element} parent
+ *
+ * A control that can change its position needs a unique `data-focus`, which the focus follows.
+ * If that control is gone, the parent gets the focus.
+ * @param {HTMLElement} parent
  * @param {Child[]} children
  */
 export function update(parent, ...children) {
-  const [before, after] = [[...parent.childNodes], nodes(children)]
+  const active = document.activeElement
+  const name = parent.contains(active) ? active?.getAttribute('data-focus') : null
+  patch(parent, nodes(children))
+  if (!name) return
+  const control = parent.querySelector(`[data-focus="${CSS.escape(name)}"]`)
+  focus(control instanceof HTMLElement ? control : parent)
+}
+
+/** @param {HTMLElement} element It need not be a control. */
+export function focus(element) {
+  if (element.tabIndex < 0) element.tabIndex = -1
+  element.focus({ preventScroll: true })
+}
+
+/**
+ * @param {Element} parent
+ * @param {Node[]} after
+ */
+function patch(parent, after) {
+  const before = [...parent.childNodes]
   after.forEach((wanted, index) => {
     const old = before[index]
     const isAlike = old?.nodeName === wanted.nodeName
@@ -55,7 +79,7 @@ export function update(parent, ...children) {
         if (!wanted.hasAttribute(name)) old.removeAttribute(name)
       }
       for (const { name, value } of wanted.attributes) old.setAttribute(name, value)
-      update(old, ...wanted.childNodes)
+      patch(old, [...wanted.childNodes])
     } else {
       old.replaceWith(wanted)
     }
@@ -64,12 +88,12 @@ export function update(parent, ...children) {
 }
 
 /**
- * Sets the choices of a list, and keeps the selected value if it is still among them.
+ * Sets the choices of a list, and selects the wanted value, or else the first.
  * @param {HTMLSelectElement} select
  * @param {[value: string, label: string][]} choices
+ * @param {string} selected
  */
-export function updateOptions(select, choices) {
-  const selected = select.value
+export function updateOptions(select, choices, selected) {
   update(select, ...choices.map(([value, label]) => html('option', { value }, label)))
   const index = Math.max(0, choices.findIndex(([value]) => value === selected))
   if (select.selectedIndex !== index) select.selectedIndex = index
@@ -86,11 +110,22 @@ export function dataOf(event, name) {
 }
 
 /**
- * Shows the parts of a message that are in backticks as code.
+ * Shows a message, with its commands as code. Other backticks stay, because a name can have them.
  * @param {string} message
  */
 export function withCode(message) {
-  return message.split('`').map((part, index) => (index % 2 ? html('code', {}, part) : part))
+  const parts = message.replace(/[^\n]+/g, visible).split(/`(annulet [^`]+)`/)
+  return parts.map((part, index) => (index % 2 ? html('code', {}, part) : part))
+}
+
+/**
+ * Shows a message in an element, or hides the element if there is none.
+ * @param {HTMLElement} element
+ * @param {string} message
+ */
+export function tell(element, message) {
+  element.hidden = message === ''
+  update(element, ...withCode(message))
 }
 
 /**

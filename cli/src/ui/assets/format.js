@@ -50,9 +50,7 @@ export function latency(microseconds) {
  * @param {string} text
  */
 export function visible(text) {
-  return text.replace(/[\p{Cc}\p{Bidi_Control}\u200b\ufeff]/gu, (character) => {
-    return `\\u{${character.charCodeAt(0).toString(16)}}`
-  })
+  return text.replace(/[\p{Cc}\p{Bidi_Control}\u200b\ufeff]/gu, escaped)
 }
 
 /** @param {string} text */
@@ -75,14 +73,37 @@ export function utf8(data, isCut = false) {
 }
 
 /**
- * A key as text, with `\xNN` for the bytes of a binary key.
+ * A key as text, with `\xNN` for the bytes of a binary key. A backslash stands for itself, unless
+ * it would start an escape.
  * @param {Uint8Array} data
  */
 export function key(data) {
   const text = utf8(data)
-  if (text !== null) return visible(text.replaceAll('\\', '\\\\'))
-  const escaped = Array.from(data, (byte) => (byte !== 0x5c && ascii(byte)) || `\\x${hex(byte)}`)
-  return escaped.join('')
+  const plain = (text ?? String.fromCharCode(...data)).replace(ESCAPE, (found) => {
+    return `\\x5c${found.slice(1)}`
+  })
+  if (text === null) return plain.replace(/[^ -~]/g, (byte) => `\\x${hex(byte.charCodeAt(0))}`)
+  // Copying can turn other spaces into plain ones.
+  return visible(plain).replace(/(?! )\p{Z}/gu, escaped)
+}
+
+/**
+ * The inverse of `key`.
+ * @param {string} text
+ */
+export function parseKey(text) {
+  const encoder = new TextEncoder()
+  const parts = text.split(ESCAPE).flatMap((part, index) => {
+    if (index % 2 === 0) return [...encoder.encode(part)]
+    const number = parseInt(part.replace(/^\\(x|u\{)/, ''), 16)
+    return part[1] === 'x' ? [number] : [...encoder.encode(String.fromCharCode(number))]
+  })
+  return Uint8Array.from(parts)
+}
+
+/** @param {string} text */
+export function hasEscape(text) {
+  return text.search(ESCAPE) >= 0
 }
 
 /** @param {Uint8Array} data */
@@ -100,6 +121,11 @@ export function hexDump(data) {
 /** Sorts `node-2` before `node-10`. */
 export const compareNames = new Intl.Collator('en', { numeric: true }).compare
 
+/** @param {string} character */
+function escaped(character) {
+  return `\\u{${character.charCodeAt(0).toString(16)}}`
+}
+
 /** @param {number} byte */
 function hex(byte) {
   return byte.toString(16).padStart(2, '0')
@@ -110,6 +136,8 @@ function ascii(byte) {
   return byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : null
 }
 
+/** Only the bytes that `key` escapes, so that `C:\x64` is read as it is written. */
+const ESCAPE = /(\\x(?:[0189a-f][0-9a-f]|5c|7f)|\\u\{[0-9a-f]{1,4}\})/g
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 })
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 })

@@ -1,89 +1,136 @@
 // The read-only key browser.
 
 /** @import { Bucket, Entry, KeyPage } from './types.js' */
-import { explain, get } from './api.js'
+import { Refusal, explain, get } from './api.js'
 import { byId, dataOf, html, update, updateOptions, withCode } from './dom.js'
 import * as format from './format.js'
+import { current, places } from './place.js'
 
 /** @param {Bucket[]} buckets */
 export function offerBuckets(buckets) {
-  const names = buckets.map(({ name }) => name).sort(format.compareNames)
-  updateOptions(bucket, names.map((name) => [name, format.visible(name)]))
-  if (location.hash === '#keys' && search.bucket !== bucket.value) startSearch()
+  names = buckets.map(({ name }) => name).sort(format.compareNames)
+  if (current === place) render(false)
 }
 
-/** @param {string} name */
-export function browse(name) {
-  bucket.value = name
-  prefix.value = ''
-  startSearch()
+/**
+ * Shows what the URL names, and requests the parts that have changed.
+ * @param {boolean} isArrival
+ */
+function render(isArrival) {
+  const [name, text, key] = [place.get('bucket'), place.get('prefix'), place.get('key')]
+  if (isArrival) listed = read = null
+  // A bucket that does not exist stays selected, so that no other is shown in its place.
+  const offered = [...new Set([...(names ?? []), name])].filter(Boolean)
+  updateOptions(bucket, offered.map((one) => [one, format.visible(one)]), name)
+  if (name === '' && names?.[0]) return place.set({ bucket: names[0] })
+  if (isArrival || text !== searched) prefix.value = searched = text
+  const wantedList = JSON.stringify([name, text, place.get('cursor')])
+  const wantedValue = JSON.stringify([name, key])
+  if (wantedList !== listed) void showList((listed = wantedList))
+  if (wantedValue !== read) void open((read = wantedValue))
+  markKey()
+  showValue()
 }
 
-function startSearch() {
-  search = { bucket: bucket.value, prefix: prefix.value }
-  valueRequests += 1
-  opened = null
-  update(value, message('Select a key to see its value.'))
-  void showPage([])
-}
-
-/** @param {string[]} path The cursors of the pages after the first, up to the one to show. */
-async function showPage(path) {
-  const request = ++pageRequests
-  const cursor = path.at(-1)
-  cursors = path
+/** @param {string} request */
+async function showList(request) {
+  const [name, text, cursor] = [place.get('bucket'), place.get('prefix'), place.get('cursor')]
   nextCursor = null
-  update(list, message('Searching…'))
+  showPager()
+  update(list, message(name === '' ? 'No bucket is selected.' : 'Searching…'))
+  if (name === '') return
   try {
-    const response = await get('keys', cursor === undefined ? search : { ...search, cursor })
+    const search = { bucket: name, prefix: format.parseKey(text) }
     /** @type {KeyPage} */
-    const page = await response.json()
-    if (request !== pageRequests) return
+    const page = await (await get('keys', cursor ? { ...search, cursor } : search)).json()
+    if (request !== listed) return
     nextCursor = page.cursor
     update(list, page.keys.length > 0 ? html('ul', {}, ...page.keys.map(keyItem)) : noKeys())
+    markKey()
+    showPager()
   } catch (error) {
-    if (request !== pageRequests) return
-    update(list, message(explain(error), 'error'))
+    if (request === listed) update(list, message(explain(error), 'error'))
   }
-  update(pageNumber, `Page ${cursors.length + 1}`)
-  previous.disabled = cursors.length === 0
-  next.disabled = nextCursor === null
+}
+
+function showPager() {
+  const isFirst = place.get('cursor') === ''
+  update(pageLabel, `Page ${pageNumber()}`)
+  // A cursor only leads forward, so after a reload the page before it is unknown.
+  const isKnown = pageNumber() <= 2 || earlierCursors.has(place.get('cursor'))
+  update(previous, isKnown ? 'Previous' : 'First page')
+  previous.ariaDisabled = String(isFirst)
+  next.ariaDisabled = String(nextCursor === null)
+}
+
+function pageNumber() {
+  return parseInt(place.get('page')) || 1
+}
+
+/**
+ * @param {string} cursor
+ * @param {number} step
+ */
+function turnPage(cursor, step) {
+  place.go({ cursor, page: cursor === '' ? '' : String(pageNumber() + step) })
 }
 
 function noKeys() {
   if (nextCursor !== null) return message('No match so far. Choose Next to continue the search.')
-  if (cursors.length > 0) return message('There are no more keys.')
-  return message(search.prefix ? 'No key starts with this prefix.' : 'This bucket is empty.')
+  if (place.get('cursor') !== '') return message('There are no more keys.')
+  const text = place.get('prefix')
+  if (text === '') return message('This bucket is empty.')
+  return message(`No key starts with this prefix.${escapeHint(text)}`)
+}
+
+/** @param {string} text */
+function escapeHint(text) {
+  const hint = ' In a search, \\xNN and \\u{N} are escapes: write \\x5c for their backslash.'
+  return format.hasEscape(text) ? hint : ''
 }
 
 /** @param {string} base64 */
 function keyItem(base64) {
   const name = format.key(format.fromBase64(base64))
-  return html('li', {}, html('button', { 'data-key': base64 }, name))
+  return html('li', {}, html('button', { 'data-key': name, 'data-focus': name }, name))
 }
 
-/** @param {Uint8Array} key */
-async function open(key) {
-  const request = ++valueRequests
+function markKey() {
+  for (const button of list.querySelectorAll('button')) {
+    button.ariaCurrent = button.dataset.key === place.get('key') ? 'true' : null
+  }
+}
+
+/** @param {string} request */
+async function open(request) {
+  const text = place.get('key')
   opened = null
-  update(value, message('Reading…'))
+  update(value, message(text === '' ? 'Select a key to see its value.' : 'Reading…'))
+  if (text === '' || place.get('bucket') === '') return
   try {
-    const entry = await (await get('value', { bucket: bucket.value, key })).json()
-    if (request !== valueRequests) return
-    opened = { key, entry }
+    const key = format.parseKey(text)
+    const entry = await (await get('value', { bucket: place.get('bucket'), key })).json()
+    if (request !== read) return
+    opened = { key, entry, readAtMs: Date.now() }
     showValue()
   } catch (error) {
-    if (request === valueRequests) update(value, message(explain(error), 'error'))
+    if (request !== read) return
+    const hint = error instanceof Refusal && error.kind === 'NotFound' ? escapeHint(text) : ''
+    update(value, message(explain(error) + hint, 'error'))
+  }
+  // On a narrow screen, the value is below the list.
+  if (value.offsetTop > list.offsetTop + list.offsetHeight) {
+    value.parentElement?.scrollIntoView({ block: 'nearest' })
   }
 }
 
 function showValue() {
   if (!opened) return
-  const { version, expires_at_ms: expiry, count, values } = opened.entry
+  const { version, count, values } = opened.entry
   const facts = {
     Key: format.key(opened.key),
     Version: version,
-    Expires: expiry === null ? 'never' : date(expiry),
+    'Read at': date(opened.readAtMs),
   }
   const terms = Object.entries(facts).flatMap(([term, text]) => {
     return [html('dt', {}, term), html('dd', {}, text)]
@@ -98,8 +145,9 @@ function showValue() {
 }
 
 /** @param {Entry['values'][number]} value */
-function preview({ bytes, start }) {
-  if (bytes === 0) return [html('p', { class: 'caption' }, 'The value is empty.')]
+function preview({ bytes, start, expires_at_ms: expiry }) {
+  const expires = expiry === null ? ' Never expires.' : ` Expires at ${date(expiry)}.`
+  if (bytes === 0) return [html('p', { class: 'caption' }, 'The value is empty.', expires)]
   const data = format.fromBase64(start)
   const decoded = format.utf8(data, data.length < bytes)
   const text = decoded === null || /[^\P{Cc}\t\n\r]/u.test(decoded) ? null : decoded
@@ -109,7 +157,7 @@ function preview({ bytes, start }) {
   const summary = `${text === null ? 'Binary' : 'Text'}, ${format.counted(bytes, 'byte')}.`
   const content = isHex ? format.hexDump(shown) : text.replace(/[^\t\n\r]+/g, format.visible)
   return [
-    html('p', { class: 'caption' }, summary, ...withCode(shown.length < bytes ? cut : '')),
+    html('p', { class: 'caption' }, summary, ...withCode(shown.length < bytes ? cut : ''), expires),
     html('pre', { class: isHex ? 'hex' : 'text', tabindex: 0 }, content),
   ]
 }
@@ -125,48 +173,65 @@ function date(ms) {
  * @param {string} [kind]
  */
 function message(text, kind = '') {
-  return html('p', { class: `empty ${kind}` }, ...withCode(format.visible(text)))
+  return html('p', { class: `empty ${kind}` }, ...withCode(text))
 }
 
 const HEX_BYTES_MAX = 4096
 
-let search = { bucket: '', prefix: '' }
-/** @type {string[]} */
-let cursors = []
+/** @type {string[] | null} */
+let names = null
+/** The prefix that the search field was last set to. */
+let searched = ''
+/** @type {Map<string, string>} For each cursor, that of the page before. */
+const earlierCursors = new Map()
 /** @type {string | null} */
 let nextCursor = null
-/** @type {{ key: Uint8Array, entry: Entry } | null} */
+/** @type {{ key: Uint8Array, entry: Entry, readAtMs: number } | null} */
 let opened = null
-// Requests are numbered, so that a slow response cannot replace a newer one.
-let pageRequests = 0
-let valueRequests = 0
+// The latest requests, so that a slow response cannot replace a newer one. `null` repeats one.
+/** @type {string | null} */
+let listed = null
+/** @type {string | null} */
+let read = null
 
+const place = places.keys
 const bucket = byId('key-bucket', HTMLSelectElement)
 const prefix = byId('key-prefix', HTMLInputElement)
 const list = byId('key-list', HTMLElement)
-const pageNumber = byId('key-page', HTMLElement)
+const pageLabel = byId('key-page', HTMLElement)
 const previous = byId('key-previous', HTMLButtonElement)
 const next = byId('key-next', HTMLButtonElement)
 const value = byId('value', HTMLElement)
 const hex = byId('value-hex', HTMLInputElement)
 
+function search() {
+  listed = null
+  place.go({ bucket: bucket.value, prefix: prefix.value, cursor: '', page: '', key: '' })
+}
+
+/** @param {string} key */
+function select(key) {
+  read = null
+  place.go({ key })
+}
+
+place.bind(hex, 'hex')
+place.watch(render)
 byId('key-search', HTMLFormElement).addEventListener('submit', (event) => {
   event.preventDefault()
-  startSearch()
+  search()
 })
-byId('key-open', HTMLElement).addEventListener('click', () => {
-  list.querySelector('[aria-current]')?.removeAttribute('aria-current')
-  void open(new TextEncoder().encode(prefix.value))
+byId('key-open', HTMLElement).addEventListener('click', () => select(prefix.value))
+bucket.addEventListener('change', search)
+previous.addEventListener('click', () => {
+  turnPage(earlierCursors.get(place.get('cursor')) ?? '', -1)
 })
-bucket.addEventListener('change', startSearch)
-hex.addEventListener('change', showValue)
-previous.addEventListener('click', () => showPage(cursors.slice(0, -1)))
-next.addEventListener('click', () => nextCursor !== null && showPage([...cursors, nextCursor]))
+next.addEventListener('click', () => {
+  if (nextCursor === null) return
+  earlierCursors.set(nextCursor, place.get('cursor'))
+  turnPage(nextCursor, 1)
+})
 list.addEventListener('click', (event) => {
   const key = dataOf(event, 'key')
-  if (key === null) return
-  for (const button of list.querySelectorAll('button')) {
-    button.ariaCurrent = button.dataset.key === key ? 'true' : null
-  }
-  void open(format.fromBase64(key))
+  if (key !== null) select(key)
 })

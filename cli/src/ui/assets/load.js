@@ -2,14 +2,15 @@
 
 /** @import { Load, LoadSample } from './types.js' */
 /** @import { Column } from './table.js' */
-import { explain, get } from './api.js'
-import { byId, update, withCode } from './dom.js'
+import { SEE_CLUSTER, explain, get } from './api.js'
+import { byId, tell, update } from './dom.js'
 import * as format from './format.js'
+import { places } from './place.js'
 import { Table, numberColumn } from './table.js'
 
-export async function sampleLoad() {
-  if (button.disabled) return
-  button.disabled = true
+async function sampleLoad() {
+  if (button.ariaDisabled) return
+  button.ariaDisabled = 'true'
   update(state, 'Sampling…')
   try {
     /** @type {LoadSample} */
@@ -20,20 +21,24 @@ export async function sampleLoad() {
     const what = tables.hidden ? 'No requests' : 'Sampled'
     const nodes = `${sample.sampled} of ${format.counted(sample.nodes, 'node')}`
     update(state, `${what} on ${nodes} at ${new Date().toLocaleTimeString()}`)
+    tell(advice, sample.failure ? `No sample from ${sample.failure}. ${SEE_CLUSTER}` : '')
   } catch (error) {
-    update(state, ...withCode(explain(error)))
+    tables.hidden = true
+    update(state, 'No sample')
+    tell(advice, explain(error, 'role admin'))
   }
-  button.disabled = false
+  button.ariaDisabled = null
 }
 
 /**
+ * @param {string} id
  * @param {string} title
- * @returns {Column<Load>[]}
  */
-function columns(title) {
+function createTable(id, title) {
   const { bytes, count, latency } = format
   const wait = 'From the arrival of a request at a node until its answer'
-  return [
+  /** @type {Column<Load>[]} */
+  const columns = [
     { title, cell: (load) => format.visible(load.name), order: (load) => load.name },
     numberColumn('Reads/s', (load) => load.reads_per_second, count, 'On all replicas'),
     numberColumn('Writes/s', (load) => load.writes_per_second, count, 'On all replicas'),
@@ -41,12 +46,15 @@ function columns(title) {
     numberColumn('Mean wait', (load) => load.mean_wait_us, latency, wait),
     numberColumn('Longest', (load) => load.longest_wait_us, latency, wait),
   ]
+  return new Table(byId(id, HTMLElement), columns, 3, places.load)
 }
 
 const button = byId('load-sample', HTMLButtonElement)
 const state = byId('load-state', HTMLElement)
 const tables = byId('load-tables', HTMLElement)
-const buckets = new Table(byId('load-buckets', HTMLElement), columns('Bucket'), 3)
-const certificates = new Table(byId('load-certificates', HTMLElement), columns('Certificate'), 3)
+const advice = byId('load-advice', HTMLElement)
+const buckets = createTable('load-buckets', 'Bucket')
+const certificates = createTable('load-certificates', 'Certificate')
 
 button.addEventListener('click', sampleLoad)
+places.load.watch((isArrival) => isArrival && sampleLoad())

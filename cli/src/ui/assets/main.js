@@ -1,32 +1,44 @@
 // Signs in, switches between the pages, and keeps them up to date.
 
 /** @import { Bucket, Status } from './types.js' */
-import { Refusal, explain, get, signIn } from './api.js'
+import { Refusal, SEE_CLUSTER, explain, get, signIn } from './api.js'
 import { showBuckets } from './buckets.js'
 import { showCharts } from './charts.js'
-import { byId, html, update, withCode } from './dom.js'
+import { byId, focus, html, tell, update } from './dom.js'
 import * as format from './format.js'
 import { offerBuckets } from './keys.js'
-import { sampleLoad } from './load.js'
+import './load.js'
 import { showNodes } from './nodes.js'
 import { health, showOverview } from './overview.js'
+import { current, followUrl, places } from './place.js'
 import { showRing } from './ring.js'
 import { showWorkers } from './workers.js'
 
 async function navigate() {
   // A link that fails does no harm if this browser is already signed in.
   await signIn().catch((error) => (signInError = error))
-  page = PAGES.find((name) => location.hash === `#${name}`) ?? 'cluster'
-  for (const name of PAGES) byId(`page-${name}`, HTMLElement).hidden = name !== page
-  for (const link of document.querySelectorAll('nav a')) {
-    link.ariaCurrent = link.getAttribute('href') === `#${page}` ? 'page' : null
-  }
+  // The pages are hidden until there is a status, and a hidden page cannot scroll to its place.
+  if (!status) await refresh()
+  followUrl()
   bucketsSequence = 0
-  if (page === 'load') void sampleLoad()
   await refresh()
 }
 
+/** Shows the current page. The link to each page leads to the place where it was left. */
+function showPage() {
+  const active = document.activeElement
+  for (const place of Object.values(places)) {
+    byId(`page-${place.page}`, HTMLElement).hidden = place !== current
+    const link = byId(`link-${place.page}`, HTMLAnchorElement)
+    link.href = place.linkWith()
+    link.ariaCurrent = place === current ? 'page' : null
+  }
+  if (active?.closest('.page[hidden]')) focus(byId(`page-${current?.page}`, HTMLElement))
+}
+
 async function refresh() {
+  // The data also ages while the tab is hidden or a request hangs.
+  showFreshness()
   if (isRefreshing || document.hidden) return
   isRefreshing = true
   try {
@@ -34,20 +46,22 @@ async function refresh() {
     if (response.status === 200) show(await response.json())
     fetchedAtMs = Date.now() - 1000 * Number(response.headers.get('Age'))
     signInError = null
-    showFreshness(null)
-    if (status && ['buckets', 'keys'].includes(page) && bucketsSequence !== status.sequence) {
+    const needsBuckets = current === places.buckets || current === places.keys
+    if (status && needsBuckets && bucketsSequence !== status.sequence) {
       /** @type {Bucket[]} */
       const buckets = await (await get('buckets')).json()
       bucketsSequence = status.sequence
       showBuckets(buckets)
       offerBuckets(buckets)
     }
+    failure = null
   } catch (error) {
     if (error instanceof Refusal && error.status === 401) status = null
     else if (!(error instanceof Refusal)) console.warn(error)
-    showFreshness(explain(signInError ?? error))
+    failure = explain(signInError ?? error)
   } finally {
     isRefreshing = false
+    showFreshness()
   }
 }
 
@@ -62,22 +76,20 @@ function show(latest) {
   showNodes(latest.nodes)
   showWorkers(latest.workers)
   showCharts(latest.history)
+  const gap = latest.unreported ? `${latest.unreported}. ${SEE_CLUSTER}` : ''
+  for (const id of ['bucket-gap', 'worker-gap']) tell(byId(id, HTMLElement), gap)
 }
 
-/**
- * Shows the cluster's health, or the reason why the data is missing or old.
- * @param {string | null} failure
- */
-function showFreshness(failure) {
+/** Shows the cluster's health, or the reason why the data is missing or old. */
+function showFreshness() {
   const ageMs = Date.now() - fetchedAtMs
   const isLate = status !== null && ageMs > 2 * status.interval_ms + POLL_MS_MAX
-  const reason = failure ?? (isLate ? 'The nodes are slow to answer.' : null)
+  const reason = failure ?? (isLate ? 'Waiting for the nodes to answer.' : null)
   let text = reason ?? ''
   if (!status) text = failure ?? 'Asking the nodes…'
   else if (reason) text += ` This data is from ${new Date(fetchedAtMs).toLocaleTimeString()}.`
-  notice.hidden = text === ''
   notice.className = reason ? 'warning' : 'busy'
-  update(notice, ...withCode(text))
+  tell(notice, text)
   main.hidden = identity.hidden = status === null
   main.classList.toggle('stale', reason !== null)
   const [label, tone] = status && !reason ? health(status) : ['Stale', 'warning']
@@ -90,7 +102,6 @@ function applyTheme() {
   if (status) showCharts(status.history)
 }
 
-const PAGES = ['cluster', 'buckets', 'keys', 'load', 'workers']
 const THEME = 'annulet.theme'
 const REFRESH_MS = 1000
 /** The time that a poll may take when nodes do not answer. */
@@ -100,7 +111,8 @@ const POLL_MS_MAX = 15_000
 let status = null
 /** @type {unknown} */
 let signInError = null
-let page = 'cluster'
+/** @type {string | null} Why the latest refresh failed. */
+let failure = null
 let fetchedAtMs = 0
 let bucketsSequence = 0
 let isRefreshing = false
@@ -116,6 +128,7 @@ theme.addEventListener('change', () => {
   applyTheme()
 })
 applyTheme()
+for (const place of Object.values(places)) place.watch(showPage)
 addEventListener('hashchange', navigate)
 document.addEventListener('visibilitychange', refresh)
 await navigate()

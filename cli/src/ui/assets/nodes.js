@@ -4,13 +4,14 @@
 /** @import { Column } from './table.js' */
 import { byId, html, updateOptions, withCode } from './dom.js'
 import * as format from './format.js'
+import { places } from './place.js'
 import { Table, barCell, numberColumn } from './table.js'
 
 /** @param {Member[]} latest */
 export function showNodes(latest) {
   nodes = latest.toSorted((a, b) => format.compareNames(a.address, b.address))
   const zones = [...new Set(nodes.map(zoneOf))].sort(format.compareNames)
-  updateOptions(zone, [['', 'All zones'], ...zones.map(choice)])
+  updateOptions(zone, [['', 'All zones'], ...zones.map(choice)], place.get('zone'))
   zone.hidden = zones.length < 2
   render()
 }
@@ -20,12 +21,10 @@ export function showNodes(latest) {
  * @param {{ id: string | null, zone: string | null }} wanted
  */
 export function focusNodes(wanted) {
-  filter.value = wanted.id ?? ''
-  zone.value = wanted.zone ?? ''
-  problemsOnly.checked = false
-  refilter()
+  place.go({ filter: wanted.id ?? '', zone: wanted.zone ?? '', problems: '', ...table.rewound })
   const control = wanted.id ? filter : zone
   control.focus()
+  control.closest('section')?.scrollIntoView({ block: 'nearest' })
 }
 
 /** @param {Member} node */
@@ -43,19 +42,16 @@ export function diskUsed({ disk_free_bytes: free, disk_total_bytes: total }) {
 }
 
 function render() {
+  if (nodes.length === 0) return
   const words = filter.value.toLowerCase().split(/\s+/)
   const matches = nodes.filter((node) => {
     const { address, id, state, membership, version } = node
-    const text = [address, id, state, membership, version, zoneOf(node)].join(' ').toLowerCase()
+    const facts = [address, id, state, membership, version, zoneOf(node)]
+    const text = format.visible(facts.join(' ')).toLowerCase()
     if (problemsOnly.checked && node.problems.length === 0) return false
     return [zoneOf(node), ''].includes(zone.value) && words.every((word) => text.includes(word))
   })
-  table.show(matches)
-}
-
-function refilter() {
-  table.rewind()
-  render()
+  table.show(matches, 'Nothing matches the filter.')
 }
 
 /**
@@ -86,13 +82,13 @@ function nodeCell(node) {
   const awaited = node.hints_awaited
   const waiting = awaited > 0 ? [`hints waiting for this node: ${format.count(awaited)}`] : []
   const notes = [...node.problems, ...waiting]
-  if (node.is_disk_bound) notes.push('disk-bound: its reads mostly wait for the disk')
+  if (node.is_disk_bound) notes.push(DISK_BOUND)
   return html(
     'div',
     { class: 'node' },
     html('strong', {}, format.visible(node.address)),
     html('small', { class: 'muted' }, format.visible(details)),
-    ...notes.map((note) => html('small', { class: 'note' }, ...withCode(format.visible(note)))),
+    ...notes.map((note) => html('small', { class: 'note' }, ...withCode(note))),
   )
 }
 
@@ -107,6 +103,8 @@ function diskCell(node) {
   return cell
 }
 
+const DISK_BOUND =
+  'disk-bound: its reads mostly wait for the disk; if they are too slow, add memory or nodes'
 /** The default of `limits.disk_soft_percent`. */
 const DISK_HIGH = 0.8
 
@@ -132,8 +130,12 @@ const COLUMNS = [
 
 /** @type {Member[]} */
 let nodes = []
-const table = new Table(byId('nodes', HTMLElement), COLUMNS, 0)
+const place = places.cluster
+const table = new Table(byId('nodes', HTMLElement), COLUMNS, 0, place)
 const filter = byId('node-filter', HTMLInputElement)
 const zone = byId('node-zone', HTMLSelectElement)
 const problemsOnly = byId('node-problems', HTMLInputElement)
-for (const control of [filter, zone, problemsOnly]) control.addEventListener('input', refilter)
+place.bind(filter, 'filter', table.rewound)
+place.bind(zone, 'zone', table.rewound)
+place.bind(problemsOnly, 'problems', table.rewound)
+place.watch(render)

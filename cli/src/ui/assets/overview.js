@@ -22,17 +22,17 @@ export function showOverview(status) {
  * @param {Status} status
  * @returns {[label: string, tone: string]}
  */
-export function health({ nodes, outages, warnings, rebalance }) {
+export function health({ nodes, outages, warnings, unknown, rebalance }) {
   if (nodes.every(isDown)) return ['Unreachable', 'bad']
   if (outages.length > 0) return ['Outage', 'bad']
   const hasProblems = warnings.length > 0 || nodes.some((node) => node.problems.length > 0)
   if (hasProblems) return ['Degraded', 'warning']
+  if (unknown !== null) return ['Health unknown', 'warning']
   return rebalance ? ['Rebalancing', 'busy'] : ['Healthy', 'good']
 }
 
 /** @param {Status} status */
-function problems({ nodes, outages, warnings }) {
-  const down = nodes.filter(isDown)
+function problems({ nodes, down, outages, warnings, unknown }) {
   const ailing = nodes.filter((node) => !isDown(node)).flatMap((node) => {
     return node.problems.map((problem) => ({ node, problem }))
   })
@@ -43,12 +43,13 @@ function problems({ nodes, outages, warnings }) {
     const more = alike.splice(KINDS_MAX).length
     alike.push(`and ${more} more; choose "Problems only" in the table of nodes`)
   }
-  const verb = down.length === 1 ? 'is' : 'are'
-  const unreachable = `${format.counted(down.length, 'node')} ${verb} down or unreachable`
-  const critical = down.length > 0 ? [`${unreachable}: ${listed(down)}`, ...outages] : outages
+  const reason = nodes.every(isDown) ? nodes[0]?.problems[0] : null
+  const cutOff = `No node answers (${reason}); check the nodes, the network and the profile`
+  const critical = [...(reason ? [cutOff] : []), ...down, ...outages]
+  const minor = [...(unknown ? [unknown] : []), ...alike, ...warnings]
   return [
     ...critical.map((text) => problem(text, 'bad')),
-    ...[...alike, ...warnings].map((text) => problem(text, 'warning')),
+    ...minor.map((text) => problem(text, 'warning')),
   ]
 }
 
@@ -57,7 +58,7 @@ function problems({ nodes, outages, warnings }) {
  * @param {string} tone
  */
 function problem(text, tone) {
-  return html('li', { class: tone }, ...withCode(text.replace(/[^\n]+/g, format.visible)))
+  return html('li', { class: tone }, ...withCode(text))
 }
 
 /** @param {Member[]} nodes */
@@ -79,30 +80,31 @@ function tiles({ nodes, history, forwarding }) {
   const ofAll = html('small', {}, ` of ${format.count(nodes.length)}`)
   const awaiting = nodes.filter((node) => node.hints_awaited > 0).length
   const lags = nodes.map((node) => node.lag_ms)
-  const unknown = lags.filter((lag) => lag === null).length
+  const [stored, hints] = [nodes.map((node) => node.stored_bytes), nodes.map((node) => node.hints)]
+  const waiting = awaiting > 0 && `waiting for ${format.counted(awaiting, 'node')}`
+  const measured = nodes.map((node) => node.rates)
   return [
     tile('Nodes up', html('span', {}, format.count(up), ofAll), others.join(', ') || zoned),
-    tile('Throughput', format.compact(rates && rates.reads + rates.writes), 'replica operations/s'),
+    tile(
+      'Throughput',
+      format.compact(rates && rates.reads + rates.writes),
+      'replica operations/s',
+      measured,
+    ),
     tile(
       'Latency p99',
       format.latency(rates?.p99_us ?? null),
       rates?.p50_us === null ? 'no requests' : `p50 ${format.latency(rates?.p50_us ?? null)}`,
+      measured,
     ),
     tile(
       'Data',
-      format.bytes(sum(nodes.map((node) => node.stored_bytes))),
+      format.bytes(sum(stored)),
       `fullest disk ${format.percent(max(nodes.map(diskUsed)))}`,
+      stored,
     ),
-    tile(
-      'Hints',
-      format.count(sum(nodes.map((node) => node.hints))),
-      awaiting > 0 ? `waiting for ${format.counted(awaiting, 'node')}` : 'waiting for delivery',
-    ),
-    tile(
-      'Repair lag',
-      format.duration(max(lags)),
-      unknown > 0 ? `unknown for ${format.counted(unknown, 'node')}` : 'longest of any node',
-    ),
+    tile('Hints', format.count(sum(hints)), waiting || 'waiting for delivery', hints),
+    tile('Repair lag', format.duration(max(lags)), 'longest of any node', lags),
     ...forwarding.map(forwardingTile),
   ]
 }
@@ -118,14 +120,17 @@ function forwardingTile({ region, lag_ms, waiting_bytes, unreported_nodes }) {
  * @param {string} title
  * @param {Element | string} figure
  * @param {string} detail
+ * @param {unknown[]} [parts] Each node's part of the figure, or `null` if it is unknown.
  */
-function tile(title, figure, detail) {
+function tile(title, figure, detail, parts = []) {
+  const missing = parts.filter((part) => part === null).length
   return html(
     'div',
     { class: 'card' },
     html('dt', {}, title),
     html('dd', { class: 'figure' }, figure),
     html('dd', { class: 'muted' }, detail),
+    missing > 0 && html('dd', { class: 'muted' }, `unknown for ${format.counted(missing, 'node')}`),
   )
 }
 

@@ -4,6 +4,7 @@
 import { byId, dataOf, html, svg, update, updateOptions } from './dom.js'
 import * as format from './format.js'
 import { focusNodes, zoneOf } from './nodes.js'
+import { places } from './place.js'
 
 /**
  * @typedef {{ node: Member, color: string, number: number }} Slice
@@ -14,7 +15,8 @@ import { focusNodes, zoneOf } from './nodes.js'
 export function showRing(latest) {
   status = latest
   const regions = latest.rings.map((ring) => ring.region)
-  updateOptions(region, regions.map((name) => [name, format.visible(name) || 'no region']))
+  const label = (/** @type {string} */ name) => format.visible(name) || 'no region'
+  updateOptions(region, regions.map((name) => [name, label(name)]), place.get('region'))
   region.hidden = regions.length < 2
   render()
 }
@@ -141,7 +143,7 @@ function legend(zones) {
     const up = `${zone.slices.length - notUp(zone)}/${zone.slices.length} up`
     const heading = html(
       'button',
-      { class: 'zone', 'data-zone': zone.name },
+      { class: 'zone', 'data-zone': zone.name, 'data-focus': `zone ${zone.name}` },
       !isSmall && html('span', { class: `swatch ${zone.color}` }),
       html('span', { class: 'name' }, zone.name),
       html('span', { class: notUp(zone) ? 'error' : 'muted' }, up),
@@ -164,7 +166,7 @@ function legendNode({ node, color, number }) {
   const [tone, text] = color === 'down' ? ['error', 'down'] : ['muted', format.percent(node.share)]
   return html(
     'button',
-    { 'data-node': node.id },
+    { 'data-node': node.id, 'data-focus': node.id },
     html('span', { class: `swatch ${color}` }, String(number)),
     html('span', { class: 'name' }, format.visible(node.address)),
     html('span', { class: tone }, text),
@@ -216,8 +218,11 @@ const root = byId('ring', HTMLElement)
 const caption = byId('ring-caption', HTMLElement)
 const region = byId('ring-region', HTMLSelectElement)
 const layout = byId('ring-layout', HTMLSelectElement)
+const place = places.cluster
 
-for (const control of [region, layout]) control.addEventListener('change', render)
+place.bind(region, 'region')
+place.bind(layout, 'ring')
+place.watch(render)
 for (const type of ['pointerover', 'focusin']) {
   root.addEventListener(type, (event) => {
     const isLegend = event.target instanceof HTMLElement

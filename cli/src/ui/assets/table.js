@@ -1,6 +1,7 @@
 // A table with sortable columns that shows one page of rows at a time.
 
 /** @import { Child } from './dom.js' */
+/** @import { Place } from './place.js' */
 import { dataOf, html, svg, update } from './dom.js'
 import { compareNames, count } from './format.js'
 
@@ -17,56 +18,60 @@ import { compareNames, count } from './format.js'
 
 /** @template Row */
 export class Table {
-  /** @type {Row[]} */
-  #rows = []
-  #page = 0
-  #isReversed = false
+  /** @type {Row[] | null} */
+  #rows = null
+  #whyEmpty = ''
   #root
   #columns
-  #sorted
+  #firstSorted
+  #place
 
   /**
-   * @param {HTMLElement} root
+   * @param {HTMLElement} root Its id names the table's choices in the URL.
    * @param {Column<Row>[]} columns
    * @param {number} sorted The index of the column to sort by at first.
+   * @param {Place} place
    */
-  constructor(root, columns, sorted) {
+  constructor(root, columns, sorted, place) {
     this.#root = root
     this.#columns = columns
-    this.#sorted = sorted
+    this.#firstSorted = sorted
+    this.#place = place
+    /** The choice that returns to the first page. */
+    this.rewound = { [`${root.id}-page`]: '' }
+    place.watch(() => this.#render())
     root.addEventListener('click', (event) => {
-      const [column, step] = [dataOf(event, 'column'), dataOf(event, 'step')]
-      if (column !== null) {
-        this.#isReversed = Number(column) === this.#sorted && !this.#isReversed
-        this.#sorted = Number(column)
-        this.#page = 0
-      }
-      this.#page += Number(step)
-      this.#render()
+      const [title, page] = [dataOf(event, 'column'), dataOf(event, 'page')]
+      if (page !== null) place.set({ [`${root.id}-page`]: page })
+      if (title === null) return
+      const { column, isReversed } = this.#sorting()
+      const sign = title === column?.title && !isReversed ? '-' : ''
+      place.set({ [`${root.id}-sort`]: sign + title, ...this.rewound })
     })
   }
 
-  /** @param {Row[]} rows Their order breaks ties. */
-  show(rows) {
+  /**
+   * @param {Row[]} rows Their order breaks ties.
+   * @param {string} [whyEmpty] Shown if there are none.
+   */
+  show(rows, whyEmpty = '') {
     this.#rows = rows
+    this.#whyEmpty = whyEmpty
     this.#render()
   }
 
-  /** Makes the next `show` start at the first page. */
-  rewind() {
-    this.#page = 0
-  }
-
   #render() {
+    if (!this.#rows) return
     const total = this.#rows.length
-    const lastPage = Math.max(Math.ceil(total / PAGE_ROWS) - 1, 0)
-    this.#page = Math.max(Math.min(this.#page, lastPage), 0)
-    const first = this.#page * PAGE_ROWS
-    const rows = this.#sortedRows().slice(first, first + PAGE_ROWS)
+    const pages = Math.max(Math.ceil(total / PAGE_ROWS), 1)
+    const wanted = parseInt(this.#place.get(`${this.#root.id}-page`)) || 1
+    const page = Math.max(Math.min(wanted, pages), 1)
+    const first = (page - 1) * PAGE_ROWS
+    const rows = this.#sort(this.#rows).slice(first, first + PAGE_ROWS)
     const table = html(
       'table',
       {},
-      html('thead', {}, html('tr', {}, ...this.#columns.map((one, at) => this.#header(one, at)))),
+      html('thead', {}, html('tr', {}, ...this.#columns.map((one) => this.#header(one)))),
       html('tbody', {}, ...rows.map((row) => this.#row(row))),
     )
     const range = `${count(first + 1)}–${count(first + rows.length)} of ${count(total)}`
@@ -74,39 +79,43 @@ export class Table {
       'div',
       { class: 'pager' },
       html('span', { class: 'muted' }, range),
-      html('button', { 'data-step': -1, disabled: this.#page === 0 }, 'Previous'),
-      html('button', { 'data-step': 1, disabled: this.#page === lastPage }, 'Next'),
+      pageButton('Previous', page > 1 && page - 1),
+      pageButton('Next', page < pages && page + 1),
     )
     update(
       this.#root,
       html('div', { class: 'scroll' }, table),
-      total === 0 && html('p', { class: 'empty' }, 'Nothing matches the filter.'),
-      lastPage > 0 && pager,
+      total === 0 && html('p', { class: 'empty' }, this.#whyEmpty),
+      pages > 1 && pager,
     )
   }
 
-  #isDescending() {
-    const column = this.#columns[this.#sorted]
-    return (column?.isDescending ?? column?.isNumber ?? false) !== this.#isReversed
+  #sorting() {
+    const choice = this.#place.get(`${this.#root.id}-sort`)
+    const isReversed = choice.startsWith('-')
+    const chosen = this.#columns.find(({ title }) => title === choice.replace(/^-/, ''))
+    const column = chosen ?? this.#columns[this.#firstSorted]
+    const isDescending = (column?.isDescending ?? column?.isNumber ?? false) !== isReversed
+    return { column, isReversed, isDescending }
   }
 
-  #sortedRows() {
-    const order = this.#columns[this.#sorted]?.order ?? (() => null)
-    const sign = this.#isDescending() ? -1 : 1
-    return this.#rows.toSorted((left, right) => {
+  /** @param {Row[]} rows */
+  #sort(rows) {
+    const { column, isDescending } = this.#sorting()
+    const order = column?.order ?? (() => null)
+    const sign = isDescending ? -1 : 1
+    return rows.toSorted((left, right) => {
       const [a, b] = [order(left), order(right)]
       if (a === null || b === null) return Number(a === null) - Number(b === null)
       return sign * (typeof a === 'number' ? a - Number(b) : compareNames(a, String(b)))
     })
   }
 
-  /**
-   * @param {Column<Row>} column
-   * @param {number} index
-   */
-  #header(column, index) {
-    const sort = index === this.#sorted && (this.#isDescending() ? 'descending' : 'ascending')
-    const attributes = { 'data-column': index, title: column.help ?? false }
+  /** @param {Column<Row>} column */
+  #header(column) {
+    const { column: sorted, isDescending } = this.#sorting()
+    const sort = column === sorted && (isDescending ? 'descending' : 'ascending')
+    const attributes = { 'data-column': column.title, title: column.help ?? false }
     const button = html('button', attributes, column.title)
     return html('th', { scope: 'col', class: alignment(column), 'aria-sort': sort }, button)
   }
@@ -140,6 +149,15 @@ export function numberColumn(title, order, format, help) {
 export function barCell(fraction, text, tone = '') {
   const filled = svg('rect', { width: `${100 * fraction}%`, height: '100%' })
   return html('span', { class: `bar ${tone}` }, svg('svg', { 'aria-hidden': 'true' }, filled), text)
+}
+
+/**
+ * A button without a page is only marked as disabled, because a disabled one would lose the focus.
+ * @param {string} label
+ * @param {number | false} page
+ */
+function pageButton(label, page) {
+  return html('button', { 'data-page': page, 'aria-disabled': !page, 'data-focus': label }, label)
 }
 
 /** @param {{ isNumber?: boolean }} column */

@@ -7,6 +7,12 @@ export interface Status {
   cluster: string
   epoch: number
   partitions: number
+  /** The lines about nodes that are down. */
+  down: string[]
+  /** Why the problems of some nodes that are ready could not be read. */
+  unknown: string | null
+  /** Why the workers and the buckets' sizes lack the figures of some nodes. */
+  unreported: string | null
   outages: string[]
   warnings: string[]
   nodes: Member[]
@@ -132,11 +138,10 @@ export interface KeyPage {
 
 export interface Entry {
   version: string
-  expires_at_ms: number | null
   /** The number of siblings, of which `values` has the first. */
   count: number
-  /** The size of each value, and its start in base64. */
-  values: { bytes: number; start: string }[]
+  /** The size of each value, its start in base64, and its expiry, where `null` means never. */
+  values: { bytes: number; start: string; expires_at_ms: number | null }[]
 }
 
 export interface LoadSample {
@@ -144,6 +149,8 @@ export interface LoadSample {
   certificates: Load[]
   /** How many of the nodes took a sample. */
   sampled: number
+  /** A node that took none, and the reason. */
+  failure: string | null
   nodes: number
 }
 

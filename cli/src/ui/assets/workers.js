@@ -2,13 +2,16 @@
 
 /** @import { Worker } from './types.js' */
 /** @import { Column } from './table.js' */
-import { byId, html } from './dom.js'
+import { byId, html, tell } from './dom.js'
 import * as format from './format.js'
+import { places } from './place.js'
 import { Table } from './table.js'
 
 /** @param {Worker[]} workers */
 export function showWorkers(workers) {
-  table.show(workers)
+  table.show(workers, 'No node has reported its workers.')
+  const isFailing = workers.some((worker) => worker.failing > 0)
+  tell(byId('worker-advice', HTMLElement), isFailing ? FAILING : '')
 }
 
 /** @param {Worker} worker */
@@ -35,6 +38,9 @@ function errorCell({ last_error }) {
   return html('span', { class: 'wrapped' }, format.visible(text))
 }
 
+const FAILING =
+  'A failing worker cannot read its store. Check the disk of the node in its last error.'
+
 /** @type {Column<Worker>[]} */
 const COLUMNS = [
   { title: 'Worker', cell: (worker) => worker.name, order: (worker) => worker.name },
@@ -59,4 +65,4 @@ const COLUMNS = [
   { title: 'Last error', cell: errorCell, order: (worker) => worker.last_error?.age_ms ?? null },
 ]
 
-const table = new Table(byId('workers', HTMLElement), COLUMNS, 0)
+const table = new Table(byId('workers', HTMLElement), COLUMNS, 0, places.workers)

@@ -1,7 +1,8 @@
 //! The problems that nodes report about themselves.
 
+use super::remedies::advised;
 use crate::{clock, output, units};
-use annulet::admin::NodeHealth;
+use annulet::admin::{NodeHealth, Problem};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -26,27 +27,25 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
 pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
     let mut lines = Vec::new();
     if health.slow_sync_ms > 0 {
-        lines.push(format!(
-            "slow disk: a sync takes {:.1} s, which delays its writes; check the disk, or replace \
-             the node",
-            health.slow_sync_ms as f64 / 1_000.0
-        ));
+        let seconds = health.slow_sync_ms as f64 / 1_000.0;
+        let text = format!("slow disk: a sync takes {seconds:.1} s, which delays its writes");
+        lines.push(advised(Problem::SlowDisk, &text));
     }
     if health.forwarding_lag_ms > 0 {
         let longest = health.forwarding.iter().max_by_key(|to| to.lag_ms);
         let region = longest.map(|to| output::readable(to.region.as_bytes()));
-        lines.push(format!(
-            "forwarding to {} is {} s behind; check that region and the link to it",
+        let text = format!(
+            "forwarding to {} is {} s behind",
             region.as_deref().unwrap_or("another region"),
             health.forwarding_lag_ms / 1_000
-        ));
+        );
+        lines.push(advised(Problem::ForwardingLag, &text));
     }
     if let Some(expiry_ms) = health.certificate_expires_at_ms {
         let left_s = (expiry_ms / 1_000).saturating_sub(clock::since_epoch().as_secs());
         let left = units::format_duration(Duration::from_secs(left_s));
-        lines.push(format!(
-            "its certificate or a CA expires in {left}; renew it"
-        ));
+        let text = format!("its certificate or a CA expires in {left}");
+        lines.push(advised(Problem::CertificateExpiry, &text));
     }
     if health.writes_stopped || health.writes_delayed {
         let how = if health.writes_stopped {
@@ -54,15 +53,12 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
         } else {
             "delayed"
         };
-        lines.push(format!(
-            "write stall: writes are {how} until compaction catches up"
-        ));
+        let text = format!("write stall: writes are {how} until compaction catches up");
+        lines.push(advised(Problem::WriteStall, &text));
     }
-    if health.background_errors > 0 {
-        lines.push(format!(
-            "failed flushes or compactions since its start: {}; check its disk and `store/LOG`",
-            health.background_errors
-        ));
+    if let count @ 1.. = health.background_errors {
+        let text = format!("failed flushes or compactions since its start: {count}");
+        lines.push(advised(Problem::StorageErrors, &text));
     }
     if health.reclaim_suspended {
         lines.push(String::from(
@@ -77,10 +73,11 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
         ));
     }
     if let count @ 1.. = health.quarantined_hints {
-        lines.push(format!(
+        let text = format!(
             "quarantined hints: {count}; they may be writes that no replica has, and they block \
-             its decommission; run `annulet cluster hints`"
-        ));
+             its decommission"
+        );
+        lines.push(advised(Problem::QuarantinedHints, &text));
     }
     lines
 }

@@ -2,9 +2,10 @@
 
 use super::blocked::Blocked;
 use super::bucket_moves;
+use super::remedies::{advised, described};
 use super::unavailable::Unavailable;
 use super::{
-    Condition, Lacking, addresses, auto_remove, counted, heading, named, regions, repair,
+    Condition, Lacking, addresses, auto_remove, counted, heading, named, problems, regions, repair,
     under_replicated,
 };
 use crate::commands::cluster::plan;
@@ -130,18 +131,16 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
     let mut lines = vec![format!("feature level {level}, repair lag at most {lag}")];
     lines.extend(regions::lines(view, summary));
     lines.extend(under_replicated(view).iter().map(Lacking::text));
-    let down = &summary.unreachable;
-    if !down.is_empty() {
-        lines.push(format!("down: {}", named(view, down, down.len() as u64)));
-    }
+    lines.extend(problems::down(view, &summary.unreachable));
     lines.extend(summary.problems.iter().map(|group| {
         let nodes = named(view, &group.nodes, group.count);
-        format!("{}: {nodes}", described(group.kind))
+        advised(group.kind, &format!("{}: {nodes}", described(group.kind).0))
     }));
     let cut_off = cut_off(summary);
     if !cut_off.is_empty() {
         let nodes = named(view, &cut_off, cut_off.len() as u64);
-        lines.push(format!("up, but out of contact with a neighbor: {nodes}"));
+        let text = format!("up, but out of contact with a neighbor: {nodes}");
+        lines.push(advised(Problem::PeerUnreachable, &text));
     }
     if !progress.is_still() {
         let copies = counted(progress.replicas_left as u64, "partition replica");
@@ -160,32 +159,6 @@ fn cut_off(summary: &ClusterSummary) -> Vec<NodeId> {
     nodes.dedup();
     nodes.retain(|node| !summary.is_unreachable(*node));
     nodes
-}
-
-fn described(problem: Problem) -> &'static str {
-    match problem {
-        Problem::DiskFull => "disk full",
-        Problem::DiskFilling => "disk filling up",
-        Problem::ClockSkew => "clock skew",
-        Problem::WriteStall => "write stall",
-        Problem::StorageErrors => "failed flushes or compactions",
-        Problem::NotReady => "starting or stopping",
-        Problem::Recovering => "recovering after a crash",
-        Problem::RepairLag => "long repair lag behind a peer",
-        Problem::MoveBlocked => "waiting for data that is corrupt",
-        Problem::QuarantinedHints => "quarantined hints (run `annulet cluster hints`)",
-        Problem::ForwardingLag => "behind with forwarding to another region",
-        Problem::CertificateExpiry => "a certificate or CA that expires soon",
-        Problem::SlowDisk => "slow disk (syncs take over a second)",
-        Problem::NoRoom => "too little disk space to receive partitions",
-        Problem::CannotRebuild => "no space on the other disks to rebuild",
-        Problem::PeerUnreachable => "cannot reach a running peer (check DNS and the network)",
-        Problem::ExpiryDelayed => {
-            "expired values fill a quota while safe time is behind (check the clocks, then run \
-             `annulet cluster trust-clocks`)"
-        }
-        _ => "a problem that this version does not know",
-    }
 }
 
 fn to_json(view: &View, summary: &ClusterSummary, progress: &Progress) -> Value {
@@ -254,7 +227,8 @@ mod tests {
         assert_eq!(rows[ZONES_LISTED + 1][1..4], ["(76 more)", "2280", "0"]);
         let lines = lines(&view, &summary, &Progress::default());
         assert_eq!(lines.len(), 4, "{lines:#?}");
-        assert!(lines[1].starts_with("down: kv-99:7400, kv-199:7400, "));
-        assert!(lines[2].ends_with("kv-10:7400 and 490 more"), "{lines:#?}");
+        assert!(lines[1].starts_with("30 nodes are down or unreachable: kv-99:7400, kv-199:"));
+        let full = "kv-10:7400 and 490 more; enlarge the disk, add a node, or delete keys";
+        assert!(lines[2].ends_with(full), "{lines:#?}");
     }
 }
