@@ -546,7 +546,8 @@ def test_back_and_reload_keep_the_bucket_prefix_page_and_key(cluster, page, expe
     users = "users &?#=%`"
     for name in (users, "carts"):
         cluster.cli("bucket", "create", name, "--mode", "lww")
-    cluster.cli("mput", "--bucket", users, *(f"a+b {number}=v" for number in range(110)), "z=v")
+    pairs = [f"a+b {number}=v" for number in range(110)]
+    cluster.build.run("mput", "--bucket", users, *pairs, "z=v", profile=cluster.profile)
     with dashboard(cluster) as (_, link):
         page.goto(link)
         visit(page, "Buckets")
@@ -669,7 +670,7 @@ def test_a_page_without_data_names_the_cause(cluster, page, expect):
 def test_the_focus_stays_on_its_row_or_button(cluster, page, expect):
     for number in range(25):
         cluster.cli("bucket", "create", f"z{number}", "--mode", "lww")
-    cluster.cli("mput", *(f"k{number}=v" for number in range(60)))
+    cluster.build.run("mput", *(f"k{number}=v" for number in range(60)), profile=cluster.profile)
     with dashboard(cluster) as (_, link):
         page.goto(link)
         visit(page, "Buckets")
