@@ -156,7 +156,7 @@ fn workers_show_their_work_and_the_status_names_the_cure_for_dead_keys() {
     let dev = Dev::start_with(&["--nodes", "1", "--ephemeral"], Place::new());
     let run = |line: &str| dev.run(&Vec::from_iter(line.split(' '))).expect(0);
     run("bucket create web --mode lww");
-    run("bench --bucket web --workload get --keys 10000 --value-size 8 --warmup 0 --seconds 10ms");
+    run("bench --bucket web --workload get --keys 10000 --value-size 8 --warmup 0 --seconds 1s");
     run("clear --bucket web --yes");
     let dead_keys = || run("cluster status --json").object()["dead_keys"].clone();
     wait_until(|| dead_keys()[0]["dead_keys"] == 10_000);
