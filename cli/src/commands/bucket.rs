@@ -47,7 +47,7 @@ pub(crate) enum BucketCommand {
     /// List the buckets, with their settings and sizes
     #[command(after_help = LIST_HELP)]
     List,
-    /// Show a bucket's settings, and its usage if it has a size limit
+    /// Show a bucket's settings and usage
     Show {
         /// Bucket name
         name: String,
@@ -345,15 +345,12 @@ async fn list(client: &Client, common: &Common) -> Result<Exit, Failure> {
 async fn show(client: &Client, bucket: &Bucket, common: &Common) -> Result<Exit, Failure> {
     let view = client.view();
     let mut rows = report::settings_rows(bucket, &view);
-    // The usage takes a request to every node, which the settings alone do not justify.
-    let mut object = match view.size_limit(bucket.number) {
-        Some(limit) => {
-            let size = client.repair_status().await.bucket_size(bucket.number);
-            rows.extend(report::usage_rows(limit, size.as_ref()));
-            usage_json(bucket, &view, size.as_ref())
-        }
-        None => report::settings_json(bucket, &view),
-    };
+    let size = client.repair_status().await.bucket_size(bucket.number);
+    rows.extend(report::usage_rows(
+        view.size_limit(bucket.number),
+        size.as_ref(),
+    ));
+    let mut object = usage_json(bucket, &view, size.as_ref());
     object["found"] = true.into();
     if view.move_of(bucket.number).is_some() || view.erasure_of(Some(bucket.number)).is_some() {
         let status = client.bucket_move_status(&bucket.name).await?;

@@ -237,3 +237,25 @@ fn a_refused_write_starts_with_the_missing_permission() {
         assert!(done.stderr.contains(advice), "{done:?}");
     }
 }
+
+#[test]
+fn bucket_show_has_the_usage_without_a_size_limit_and_while_a_node_hangs() {
+    let dev = Dev::start();
+    for command in ["put a 1", "put b 1", "delete a"] {
+        run(&dev.place, &format!("{command} --level all")).expect(0);
+    }
+    let show = || {
+        run(&dev.place, "bucket show default --json")
+            .expect(0)
+            .object()
+    };
+    wait_until(|| show()["keys"] == 1 && show()["headers"] == 1);
+    signal(dev.servers[2].0, "STOP");
+    let shown = run(&dev.place, "bucket show default");
+    signal(dev.servers[2].0, "CONT");
+    let shown = shown.expect(0);
+    let words = Vec::from_iter(shown.text().split_whitespace()).join(" ");
+    for row in ["mode lww", "keys 1", "limit used -", "headers 1"] {
+        assert!(words.contains(row), "{shown:?}");
+    }
+}

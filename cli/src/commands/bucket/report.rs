@@ -108,8 +108,8 @@ pub(super) fn settings_rows(bucket: &BucketPolicy, view: &View) -> Rows {
     ])
 }
 
-pub(super) fn usage_rows(limit: SizeLimit, size: Option<&BucketSize>) -> Rows {
-    let [used, evictions, hit_ratio] = limit_usage(Some(limit), size);
+pub(super) fn usage_rows(limit: Option<SizeLimit>, size: Option<&BucketSize>) -> Rows {
+    let [used, evictions, hit_ratio] = limit_usage(limit, size);
     labelled([
         ("keys", known(size.map(|size| size.keys))),
         ("bytes", known(size.map(|size| BinaryBytes(size.bytes)))),
