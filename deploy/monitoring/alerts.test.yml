@@ -22,6 +22,40 @@ tests:
               runbook: docs/operations/troubleshooting.md#a-node-is-down
       - { alertname: AnnuletNodeDown, eval_time: 12m, exp_alerts: [] }
 
+  # The clock starts at 0, so the first hour is left out. kv-1 crashes twice, and kv-2 crashes and
+  # is then restarted cleanly.
+  - interval: 1m
+    input_series:
+      - series: annulet_unclean_start_timestamp_seconds{job="annulet",instance="kv-1"}
+        values: _x60 0x9 4200x69 8400x159
+      - series: annulet_unclean_start_timestamp_seconds{job="annulet",instance="kv-2"}
+        values: _x60 0x149 12600x2 0x86
+    alert_rule_test:
+      - { alertname: AnnuletNodeCrashed, eval_time: 69m, exp_alerts: [] }
+      - alertname: AnnuletNodeCrashed
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 has restarted after a crash or a failure of its store.
+              runbook: docs/operations/troubleshooting.md#the-node-exits
+      - { alertname: AnnuletNodeCrashed, eval_time: 130m, exp_alerts: [] }
+      - alertname: AnnuletNodeCrashed
+        eval_time: 140m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 has restarted after a crash or a failure of its store.
+              runbook: docs/operations/troubleshooting.md#the-node-exits
+      - alertname: AnnuletNodeCrashed
+        eval_time: 260m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-2 }
+            exp_annotations:
+              summary: kv-2 has restarted after a crash or a failure of its store.
+              runbook: docs/operations/troubleshooting.md#the-node-exits
+      - { alertname: AnnuletNodeCrashed, eval_time: 270m, exp_alerts: [] }
+
   - interval: 1m
     input_series:
       - series: up{job="annulet",instance="kv-1"}

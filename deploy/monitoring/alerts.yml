@@ -11,6 +11,14 @@ groups:
           summary: '{{ $labels.instance }} is down, or Prometheus cannot scrape it.'
           runbook: docs/operations/troubleshooting.md#a-node-is-down
 
+      # A node that restarts at once is never down for long, and its counters start again at 0.
+      - alert: AnnuletNodeCrashed
+        expr: time() - max_over_time(annulet_unclean_start_timestamp_seconds[1h]) < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has restarted after a crash or a failure of its store.'
+          runbook: docs/operations/troubleshooting.md#the-node-exits
+
       # With three replicas, two nodes that are down can leave a partition without a quorum.
       - alert: AnnuletQuorumAtRisk
         expr: |

@@ -125,6 +125,7 @@ impl Server {
         let node = directory.identity().node;
         let marks = marks_of(&config, &first, directory.identity(), &*engine)?;
         suspect_metadata(directory.suspicion(), &*engine)?;
+        let metrics = first_metrics(directory.suspicion(), &*engine)?;
         let log = load_log(&config, first, &mut directory, &tls, &notice, &*engine).await?;
         let view = Arc::clone(log.view());
         let membership = Membership::of(&config, directory.identity(), &view);
@@ -132,7 +133,6 @@ impl Server {
         tls.set_revoked(view.revoked());
         let ranges = open_ranges(&mut directory, &*engine)?;
         let listener = port.into_listener(&config).await?;
-        let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
         let parts = Parts {
             clock: open_clock(&*engine)?,
@@ -425,6 +425,20 @@ fn open_clock(engine: &dyn Engine) -> Result<clock::ClusterClock, ServerError> {
     let safe_ms = safe_time::load(&Plain(engine));
     let safe_ms = safe_ms.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     Ok(clock::ClusterClock::new(safe_ms))
+}
+
+/// Reports a crash of the previous run, which could not do so itself. A node that is stopped while
+/// it waits for its cluster records no clean stop either, but has not crashed.
+fn first_metrics(suspicion: Suspicion, engine: &dyn Engine) -> Result<Arc<Metrics>, ServerError> {
+    let metrics = Metrics::new();
+    if suspicion.unclean_stop && is_begun(&Plain(engine)).map_err(OpenError::Store)? {
+        tracing::warn!(
+            "the previous run did not stop cleanly; see the end of its log for the cause"
+        );
+        let now_seconds = (clock::now_ms() / 1_000).cast_signed();
+        metrics.about.unclean_start_seconds.set(now_seconds);
+    }
+    Ok(Arc::new(metrics))
 }
 
 /// Marks the metadata log for recovery if it may have lost a synced write.

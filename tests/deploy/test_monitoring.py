@@ -216,3 +216,5 @@ def test_an_alert_fires_when_a_node_is_killed_and_clears_when_it_returns(cluster
         assert alert["annotations"]["summary"].startswith(f"{cluster.addresses[2]} is down")
         cluster.start(2)
         prometheus.wait_for("the alert to clear", lambda: not prometheus.alerts("AnnuletNodeDown"))
+        (alert,) = prometheus.wait_for("the crash", lambda: prometheus.alerts("AnnuletNodeCrashed"))
+        assert alert["labels"]["instance"] == cluster.addresses[2]

@@ -170,6 +170,25 @@ async fn node_whose_background_task_panics_exits_with_an_error() {
 }
 
 #[tokio::test]
+async fn only_the_start_after_a_crash_exports_its_time() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = alone(directory.path(), &Authority::new());
+    let exported = |server: &Server| server.state.metrics.about.unclean_start_seconds.get();
+    // As a node that is stopped before it has found its cluster.
+    let first = FirstView::of(&config).unwrap();
+    drop(open(&config, owner(&first).unwrap()).unwrap());
+    let crashing = Server::bind(config.clone()).await.unwrap();
+    assert_eq!(exported(&crashing), 0);
+    drop(crashing);
+
+    let before = clock::now_ms() / 1_000;
+    let restarted = Server::bind(config.clone()).await.unwrap();
+    assert!((before..=clock::now_ms() / 1_000).contains(&exported(&restarted).cast_unsigned()));
+    Running::serve(restarted).stop().await.unwrap();
+    assert_eq!(exported(&Server::bind(config).await.unwrap()), 0);
+}
+
+#[tokio::test]
 async fn write_stall_is_reported_and_does_not_block_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
