@@ -171,8 +171,9 @@ pub struct Limits {
     /// The disk usage from which the node reports that its disk is filling, in percent.
     pub disk_soft_percent: u32,
     /// The size of the ballast file, which is deleted to start on a full disk. 0 disables it.
-    #[serde(deserialize_with = "size::bytes")]
-    pub disk_ballast_bytes: u64,
+    /// Defaults to four times `write_buffer_bytes`.
+    #[serde(deserialize_with = "size::optional")]
+    pub disk_ballast_bytes: Option<u64>,
     /// The most bytes of stored hints.
     #[serde(deserialize_with = "size::bytes")]
     pub hint_bytes: u64,
@@ -232,7 +233,7 @@ impl Default for Limits {
             hello_ms: heartbeat::INTERVAL_MS,
             disk_reserve_bytes: 1 << 30,
             disk_soft_percent: 80,
-            disk_ballast_bytes: 64 << 20,
+            disk_ballast_bytes: None,
             hint_bytes: HINT_BYTES_MAX,
             copy_bytes_per_second_min: BYTES_PER_SECOND_MIN,
             rebuild_bytes_per_second_min: REBUILD_BYTES_PER_SECOND_MIN,
@@ -553,10 +554,12 @@ impl Config {
     }
 
     pub(crate) fn disk_bounds(&self) -> Bounds {
+        // Recovery flushes what the write-ahead log holds, which is limited to this much.
+        let log_bytes = (self.write_buffer_bytes as u64).saturating_mul(4);
         Bounds {
             reserve_bytes: self.limits.disk_reserve_bytes,
             soft_percent: self.limits.disk_soft_percent,
-            ballast_bytes: self.limits.disk_ballast_bytes,
+            ballast_bytes: self.limits.disk_ballast_bytes.unwrap_or(log_bytes),
         }
     }
 
@@ -647,6 +650,7 @@ mod tests {
         let limits = limits.keys().filter(|name| name.contains("bytes"));
         let limits = limits.map(|name| format!("limits.{name}"));
         let others = ["cache_bytes", "write_buffer_bytes", "value_bytes_max"];
+        let others = others.into_iter().chain(["limits.disk_ballast_bytes"]);
         for name in limits.chain(others.map(str::to_owned)) {
             let with = |value: &str| Config::parse(&format!("{founder}\n{name} = {value}"));
             assert_eq!(with("'32MiB'").unwrap(), with("33554432").unwrap());

@@ -32,7 +32,7 @@ pub(crate) struct Bounds {
     pub(crate) reserve_bytes: u64,
     /// The usage from which the disk counts as filling.
     pub(crate) soft_percent: u32,
-    /// The size of the ballast file, or 0 for none.
+    /// The size of the ballast file if there is enough space, or 0 for none.
     pub(crate) ballast_bytes: u64,
 }
 
@@ -83,37 +83,42 @@ impl Disk {
         let ballast = self.directory.join(BALLAST);
         if self.space()?.free < self.bounds.ballast_bytes && ballast.exists() {
             tracing::error!(
-                "the disk is full; deleting the ballast file so that the store can open"
+                "the disk is nearly full; deleting the ballast file so that the store can open"
             );
             fs::remove_file(ballast)?;
         }
         Ok(())
     }
 
-    /// Creates the ballast if there is space for it. Call it after opening the store.
+    /// Creates or enlarges the ballast, as far as there is space. Call it after opening the store.
     pub(crate) fn take_ballast(&self) {
-        let Bounds {
-            reserve_bytes,
-            ballast_bytes,
-            ..
-        } = self.bounds;
         let ballast = self.directory.join(BALLAST);
-        let space = self.space().map_or(0, |space| space.free);
-        // A crash during creation leaves a short file, which is recreated.
-        let is_there = fs::metadata(&ballast).is_ok_and(|file| file.len() >= ballast_bytes);
-        if ballast_bytes == 0 || is_there || space < reserve_bytes.saturating_add(ballast_bytes) {
+        let had = fs::metadata(&ballast).map_or(0, |file| file.len());
+        let bytes = self.ballast_bytes(had, self.space().map_or(0, |space| space.free));
+        if bytes == had {
             return;
         }
-        let laid = File::create(&ballast).and_then(|file| {
-            fallocate(&file, FallocateFlags::empty(), 0, ballast_bytes)?;
-            Ok(())
+        let opened = File::options().create(true).append(true).open(&ballast);
+        let laid = opened.and_then(|file| {
+            fallocate(&file, FallocateFlags::empty(), 0, bytes).or_else(|error| {
+                // A failed call may have taken all the free space.
+                file.set_len(had)?;
+                Err(error.into())
+            })
         });
         if let Err(error) = laid {
             tracing::warn!(%error, "failed to create the ballast file; the store may not open if \
                                     the disk fills up");
-            // A partial ballast is useless.
-            let _ = fs::remove_file(ballast);
         }
+    }
+
+    /// The size for a ballast that has `had` bytes. It leaves half of the space above the reserve
+    /// for data. Its own bytes count as such space, or every call would take another half.
+    fn ballast_bytes(&self, had: u64, free: u64) -> u64 {
+        let spare = free
+            .saturating_add(had)
+            .saturating_sub(self.bounds.reserve_bytes);
+        self.bounds.ballast_bytes.min(spare / 2).max(had)
     }
 
     /// Measures the space.
@@ -275,10 +280,27 @@ mod tests {
         disk.bounds.ballast_bytes = u64::MAX;
         disk.make_room().unwrap();
         assert!(!directory.path().join(BALLAST).exists());
+        disk.bounds.reserve_bytes = u64::MAX;
         disk.take_ballast();
         assert!(
             !directory.path().join(BALLAST).exists(),
             "the ballast was recreated without enough free space"
         );
+    }
+
+    #[test]
+    fn ballast_takes_at_most_half_of_the_space_above_the_reserve_and_never_shrinks() {
+        let disk = disk(Path::new("/"));
+        for (had, free, expected) in [
+            (0, 1 << 30, 1 << 20),
+            (0, 1_100, 500),
+            (500, 600, 500),
+            (500, 1_600, 1_000),
+            (500, 0, 500),
+            (0, 100, 0),
+            (2 << 20, 1 << 30, 2 << 20),
+        ] {
+            assert_eq!(disk.ballast_bytes(had, free), expected, "{had} {free}");
+        }
     }
 }

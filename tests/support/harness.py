@@ -200,8 +200,8 @@ def lay_out(
     (root / "view.cache").unlink(missing_ok=True)
     for node in range(1, nodes + 1):
         shutil.rmtree(root / f"node-{node}/data")
-        with (root / f"node-{node}/server.toml").open("a") as config:
-            config.write(LIMITS)
+        config = root / f"node-{node}/server.toml"
+        config.write_text(re.sub(r"disk_ballast_bytes = .*\n", "", config.read_text()) + LIMITS)
     substitute(root / "cluster.toml", r"(?m)^partitions = \d+$", f"partitions = {partitions}")
     return printed
 

@@ -32,7 +32,9 @@ fn start(place: &Place, address: SocketAddr, membership: &[&str]) -> Running {
         &advertised,
     ]);
     args.extend(membership);
-    Running::start(place.command(&args))
+    let mut command = place.command(&args);
+    command.env("ANNULET_SERVER_LIMITS_DISK_BALLAST_BYTES", "0");
+    Running::start(command)
 }
 
 fn serve(place: &Place, address: SocketAddr, membership: &[&str]) -> Server {

@@ -1,8 +1,10 @@
-//! Reports a slow or busy disk, write stalls and background errors in the log and the metrics.
+//! Reports a slow or busy disk, write stalls and background errors in the log and the metrics, and
+//! restores the ballast once a full disk has space again.
 
 use super::in_store;
 use crate::state::State;
 use crate::storage::{Health, Stall};
+use annulet_protocol::message::DiskState;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,9 @@ pub(super) async fn run(state: Arc<State>) {
     let state = &state;
     let mut last = Health::default();
     let mut waited = VecDeque::from([0.0; BOUND_SAMPLES]);
-    while let Some(health) = in_store(state, |state| state.pipeline.engine().health()).await {
+    let mut last_disk = DiskState::Full;
+    while let Some((health, disk)) = in_store(state, move |state| sample(state, last_disk)).await {
+        last_disk = disk;
         state.metrics.record_health(health, EVERY);
         log_changes(last, health);
         last = health;
@@ -20,6 +24,14 @@ pub(super) async fn run(state: Arc<State>) {
         report_disk_bound(state, &mut waited);
         tokio::time::sleep(EVERY).await;
     }
+}
+
+fn sample(state: &State, last_disk: DiskState) -> (Health, DiskState) {
+    let disk = state.pipeline.disk().state();
+    if disk != last_disk {
+        state.pipeline.disk().take_ballast();
+    }
+    (state.pipeline.engine().health(), disk)
 }
 
 /// A node is bound by its disk if its reads wait for longer than all of its cores could compute.

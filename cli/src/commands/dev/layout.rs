@@ -288,7 +288,8 @@ fn server_config(node: &Node, cache_bytes: usize) -> String {
          cache_bytes = {cache_bytes}\n\
          # The nodes share one disk, so moving data between them does not fill it.\n\
          [limits]\n\
-         disk_soft_percent = 100\n"
+         disk_soft_percent = 100\n\
+         disk_ballast_bytes = 8388608\n"
     )
 }
 

@@ -54,7 +54,8 @@ pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
 /// A failed sync must never be retried silently. Automatic resumption is off, so any log or flush
 /// error stops writes until the next start.
 pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Options, Error> {
-    // The store must open on a full disk, so recovery does not flush.
+    // The store must open on a full disk, so recovery flushes only if the log exceeds a memtable.
+    // The ballast has the space for that.
     let file_system = FileSystem::of(path);
     let text = format!(
         "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={};\

@@ -155,6 +155,7 @@ pub(crate) fn write_files(
     config.cluster = Some(directory.join("cluster.toml"));
     // The test machine's disk usage must not block rebalancing.
     config.limits.disk_soft_percent = 100;
+    config.limits.disk_ballast_bytes = Some(1 << 20);
     config
 }
 

@@ -111,12 +111,10 @@ impl Node {
         } = options;
         // Every cluster has nodes with one write shard and with several, on any machine.
         let shards = 1 + index % 3;
-        // The disk usage of the test machine must not block rebalancing.
-        let soft = if limits.contains("disk_soft_percent") {
-            ""
-        } else {
-            "disk_soft_percent = 100"
-        };
+        // The test machine's disk usage must not block rebalancing, nor ballasts fill its disk.
+        let disk = [("disk_soft_percent", 100), ("disk_ballast_bytes", 1 << 20)];
+        let disk = disk.iter().filter(|(name, _)| !limits.contains(name));
+        let disk = Vec::from_iter(disk.map(|(name, value)| format!("{name} = {value}"))).join("\n");
         let text = format!(
             "data = \"data-{index}\"\n\
              listen = \"{listen}\"\n\
@@ -125,7 +123,7 @@ impl Node {
              ca = \"certs/ca.pem\"\n\
              cert = \"certs/node-{index}.pem\"\n\
              key = \"certs/node-{index}.key\"\n\
-             {settings}\n[limits]\n{soft}\nwrite_shards = {shards}\n{limits}\n"
+             {settings}\n[limits]\n{disk}\nwrite_shards = {shards}\n{limits}\n"
         );
         std::fs::write(directory.join(config(index)), text).expect("writes a file");
     }

@@ -202,6 +202,52 @@ async fn long_tier_node_starts_and_serves_on_a_disk_filled_by_other_files() {
     assert_eq!(bucket.get("k0").await.unwrap().unwrap().value, "v");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
+async fn long_tier_default_ballast_holds_a_flush_during_recovery_and_returns_afterwards() {
+    const BATCHES: usize = 1_200;
+    let mut cluster = Cluster::prepared(Options {
+        settings: "write_buffer_bytes = '128MiB'".into(),
+        limits: "# The default disk_ballast_bytes.\ndisk_reserve_bytes = '640MiB'".into(),
+        ..Options::servers(1)
+    });
+    let mounted = Disk::mount(&cluster.data(0), 1 << 30);
+    let Ok(disk) = mounted.inspect_err(|why| skip("small disk", why)) else {
+        return;
+    };
+    cluster.start_all().await;
+    let ballast = cluster.data(0).join("ballast");
+    let entries = |batch| {
+        let noise = value(batch);
+        (0..16).map(move |at| {
+            (
+                Bytes::from(format!("{batch}/{at}")),
+                noise.slice(at * 4_000..).slice(..4_000),
+            )
+        })
+    };
+    let bucket = cluster.client().await.bucket("single");
+    for batch in 0..BATCHES {
+        let written = bucket.multi_put(entries(batch)).await;
+        assert!(written.iter().all(Result::is_ok), "{written:?}");
+    }
+    cluster.kill(0);
+    // With smaller memtables the log exceeds one, as it does after a crash during a flush.
+    let config = cluster.directory().join("server-0.toml");
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(config, text.replace("128MiB", "32MiB")).unwrap();
+    let junk = disk.fill();
+    cluster.restart(0).await;
+    assert!(!ballast.exists());
+    let bucket = cluster.client().await.bucket("single");
+    for (key, expected) in entries(0).chain(entries(BATCHES - 1)) {
+        assert!(bucket.get(key).await.unwrap().unwrap().value == expected);
+    }
+
+    std::fs::remove_file(junk).unwrap();
+    until("the ballast is back", async || ballast.exists()).await;
+}
+
 /// Values of this size are stored inside their records, so a delete overwrites them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long tier"]
