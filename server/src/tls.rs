@@ -12,7 +12,7 @@ use crate::error::ServerError;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 use arc_swap::ArcSwap;
-use role::{Caller, Role};
+use role::{Caller, Role, RoleIssuers};
 use rustls::client::{ClientSessionMemoryCache, ClientSessionStore, Resumption};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
@@ -75,6 +75,7 @@ pub(crate) struct Tls {
     server: ArcSwap<ServerConfig>,
     client: ArcSwap<ClientConfig>,
     expiry: ArcSwap<Expiry>,
+    issuers: ArcSwap<RoleIssuers>,
     /// The revoked certificates of the view in effect, sorted.
     revoked: watch::Sender<Vec<CertificateId>>,
     /// The digest of the files at the last check, whether or not they were usable.
@@ -139,6 +140,7 @@ impl Tls {
             server: ArcSwap::from_pointee(content.server()?),
             client: ArcSwap::from_pointee(content.client().map_err(ServerError::Tls)?),
             expiry: ArcSwap::from_pointee(content.expiry()),
+            issuers: ArcSwap::from_pointee(content.issuers()),
             digest: AtomicU64::new(content.digest()),
             revoked: watch::Sender::default(),
             settings,
@@ -151,7 +153,12 @@ impl Tls {
         chain: Option<&[CertificateDer<'_>]>,
         cluster: ClusterId,
     ) -> Caller {
-        match Caller::of(chain, cluster, &self.settings.identities) {
+        match Caller::of(
+            chain,
+            cluster,
+            &self.settings.identities,
+            &self.issuers.load(),
+        ) {
             Caller::Known { id, name, .. } if self.is_revoked(&id) => {
                 Caller::Unusable(format!("the certificate of `{name}` was revoked"))
             }
@@ -210,6 +217,8 @@ impl Tls {
             .and_then(|server| Ok((server, content.client()?)));
         match configs {
             Ok((server, client)) => {
+                // First, so that a newly trusted issuer is never taken for the cluster's own.
+                self.issuers.store(Arc::new(content.issuers()));
                 self.server.store(Arc::new(server));
                 self.client.store(Arc::new(client));
                 self.expiry.store(Arc::new(content.expiry()));
@@ -293,6 +302,11 @@ impl<'a> Content<'a> {
         }
     }
 
+    fn issuers(&self) -> RoleIssuers {
+        let trusted = certificates(&self.files.ca, &self.ca).unwrap_or_default();
+        RoleIssuers::among(trusted, self.settings.cluster, &self.settings.identities)
+    }
+
     fn roots(&self) -> Result<Arc<RootCertStore>, String> {
         let mut roots = RootCertStore::empty();
         for cert in certificates(&self.files.ca, &self.ca)? {
@@ -312,6 +326,7 @@ impl<'a> Content<'a> {
             Some(&chain),
             self.settings.cluster,
             &self.settings.identities,
+            &self.issuers(),
         ) {
             Caller::Known {
                 role: Role::Peer, ..

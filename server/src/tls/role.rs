@@ -1,5 +1,6 @@
 //! Identifies a certificate's holder and role. Either it has a URI name
-//! `annulet://CLUSTER/ROLE/NAME`, or an [`Identity`] setting matches its other names.
+//! `annulet://CLUSTER/ROLE/NAME` from one of the [`RoleIssuers`], or an [`Identity`] setting
+//! matches its names.
 //!
 //! A certificate that is limited to some buckets has the role `scoped` and its [`Scope`] as the
 //! URI's query.
@@ -39,6 +40,45 @@ impl Role {
     }
 }
 
+/// The trusted CAs whose `annulet://` names carry a role. Another issuer may sign any name for
+/// anyone who asks, so its certificates get roles only from [`Identity`] settings.
+#[derive(Debug)]
+pub(crate) enum RoleIssuers {
+    /// Every trusted CA.
+    All,
+    /// The cluster's own CAs.
+    Only(Vec<CertificateDer<'static>>),
+}
+
+impl RoleIssuers {
+    /// The cluster's own CAs have the name `annulet://CLUSTER/ca`. A node with neither such a CA
+    /// nor `identities` has no other source of roles, so all its CAs are the cluster's own.
+    pub(crate) fn among(
+        trusted: Vec<CertificateDer<'static>>,
+        cluster: ClusterId,
+        identities: &[Identity],
+    ) -> Self {
+        let uri = format!("{SCHEME}{cluster}/ca");
+        let is_own = |der: &CertificateDer<'_>| {
+            decode(der).is_ok_and(|ca| names(&ca).is_ok_and(|all| all.uris.contains(&&*uri)))
+        };
+        let own: Vec<_> = trusted.into_iter().filter(is_own).collect();
+        if own.is_empty() && identities.is_empty() {
+            Self::All
+        } else {
+            Self::Only(own)
+        }
+    }
+
+    fn have_signed(&self, leaf: &X509Certificate<'_>) -> bool {
+        let Self::Only(own) = self else {
+            return true;
+        };
+        let mut own = own.iter().filter_map(|der| decode(der).ok());
+        own.any(|ca| leaf.verify_signature(Some(ca.public_key())).is_ok())
+    }
+}
+
 /// The other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
@@ -65,10 +105,11 @@ impl Caller {
         chain: Option<&[CertificateDer<'_>]>,
         cluster: ClusterId,
         identities: &[Identity],
+        issuers: &RoleIssuers,
     ) -> Self {
         match chain.and_then(|chain| chain.first()) {
             None => Self::Unknown,
-            Some(leaf) => read(leaf, cluster, identities).unwrap_or_else(Self::Unusable),
+            Some(leaf) => read(leaf, cluster, identities, issuers).unwrap_or_else(Self::Unusable),
         }
     }
 
@@ -139,10 +180,12 @@ fn read(
     leaf: &CertificateDer<'_>,
     cluster: ClusterId,
     identities: &[Identity],
+    issuers: &RoleIssuers,
 ) -> Result<Caller, String> {
     let certificate = decode(leaf)?;
     let names = names(&certificate)?;
-    let (role, scope, name) = match own_uri(&names)? {
+    let uri = own_uri(&names)?.filter(|_| issuers.have_signed(&certificate));
+    let (role, scope, name) = match uri {
         Some(uri) => parse(uri, cluster)?,
         None => {
             let name = names.display();
@@ -150,7 +193,8 @@ fn read(
             let identity = identity.ok_or_else(|| {
                 format!(
                     "the certificate of `{name}` has no role: it has no name of the form \
-                     `{SCHEME}CLUSTER/ROLE/NAME`, and matches no `[[identity]]` of this node"
+                     `{SCHEME}CLUSTER/ROLE/NAME` from the cluster's own CA, and matches no \
+                     `[[identity]]` of this node"
                 )
             })?;
             let (role, scope) = identity.grant()?;
@@ -269,7 +313,7 @@ mod tests {
 
     #[test]
     fn malformed_certificate_is_unusable() {
-        let of = |chain| Caller::of(chain, ClusterId::default(), &[]);
+        let of = |chain| Caller::of(chain, ClusterId::default(), &[], &RoleIssuers::All);
         let chain = [CertificateDer::from(vec![1, 2, 3])];
         assert!(matches!(of(Some(&chain)), Caller::Unusable(_)));
         assert_eq!(of(None), Caller::Unknown);

@@ -34,6 +34,10 @@ const SETTINGS: &str = r#"
     common_name = "*.example.net"
     organizational_unit = "operations"
     role = "admin"
+
+    [[identity]]
+    uri = "annulet://*/admin/listed"
+    role = "admin"
 "#;
 
 fn subject(authority: &Authority, common_name: &str, unit: &str) -> Identity {
@@ -80,7 +84,11 @@ async fn the_first_matching_entry_gives_a_certificate_its_role() {
             [200, 200, 400, 403],
         ),
         (subject(&authority, "a.example.net", "sales"), [403; 4]),
-        (authority.issue(CLUSTER, "admin"), [200, 200, 400, 403]),
+        (authority.issue(CLUSTER, "admin"), [403; 4]),
+        (
+            authority.issue_for(&format!("annulet://{CLUSTER}/admin/listed")),
+            [200, 200, 400, 403],
+        ),
     ] {
         let mut caller = caller(identity).await;
         let view = caller.get("/v1/view").await.status;
