@@ -100,7 +100,7 @@ impl Authority {
         };
         let pem = all.into_iter().find(has_key).ok_or_else(|| {
             Failure::usage("ca.key is not the key of ca.pem, so its certificates would be invalid")
-                .advise("after a rotation, set --dir to the directory of the new CA")
+                .advise("after a rotation, copy the new CA's ca.key and ca.pem over these files")
         })?;
         let (cluster, valid_until) = read_authority(&pem).ok_or_else(no_cluster)?;
         let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
@@ -217,6 +217,17 @@ pub(crate) fn is_scoped(certificate: &str) -> bool {
         Some(names.value.general_names.iter().any(is_scoped))
     };
     scoped().unwrap_or(false)
+}
+
+/// The serial number, in hexadecimal, and the expiry of the first certificate in a PEM file.
+pub(crate) fn serial_and_expiry(file: &[u8]) -> Option<(String, Duration)> {
+    let mut all = Pem::iter_from_buffer(file).map_while(Result::ok);
+    all.find_map(|pem| {
+        let certificate = pem.parse_x509().ok()?;
+        let end = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
+        let serial = format!("{:X}", certificate.serial);
+        Some((serial, Duration::from_secs(end)))
+    })
 }
 
 /// The cluster id and the expiry in a CA's certificate.

@@ -1,5 +1,6 @@
 //! `annulet cert`: creates the cluster's CA, and issues and revokes certificates.
 
+pub(crate) mod issued;
 mod profile;
 mod revoke;
 
@@ -41,7 +42,7 @@ struct Files {
     /// CA, certificates are issued in `cluster/certs`, which `annulet init` writes
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Overwrite existing files
+    /// Overwrite existing files. Issued certificates are also kept in DIR/issued, for revoking
     #[arg(long)]
     force: bool,
 }
@@ -199,7 +200,15 @@ fn authority(args: &CaArgs, common: &Common) -> Result<Exit, Failure> {
     }
     let (_, issued) = Authority::create(cluster, args.days)?;
     let written = write_pair(dir, "ca", &issued, *force)?;
-    report(&cluster.to_string(), "ca", "ca", &written, None, common)
+    report(
+        &cluster.to_string(),
+        "ca",
+        "ca",
+        &written,
+        None,
+        &[],
+        common,
+    )
 }
 
 fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, Failure> {
@@ -229,7 +238,7 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
         Some(user) => profile::prepare(user, dir)?,
         None => None,
     };
-    let written = write_pair(dir, &args.name, &issued, *force)?;
+    let (written, earlier) = write_leaf(dir, &args.name, &issued, *force)?;
     if issued.valid_until == authority.valid_until() {
         output::warning(&format!(
             "the certificate expires with the CA on {}, so it is not valid for {} days",
@@ -249,8 +258,26 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
         &args.name,
         &written,
         profile.as_deref(),
+        &earlier,
         common,
     )
+}
+
+/// Like [`write_pair`], and returns copies of the holder's earlier, unexpired certificates.
+fn write_leaf(
+    dir: &Path,
+    name: &str,
+    issued: &Issued,
+    force: bool,
+) -> Result<(Pair, Vec<PathBuf>), Failure> {
+    // These two have no copy yet if an older release wrote them.
+    issued::keep(dir, name, &dir.join(format!("{name}.pem")))?;
+    issued::keep_bundle(dir, &dir.join("../servers").join(name))?;
+    let written = write_pair(dir, name, issued, force)?;
+    let copy = issued::keep(dir, name, &written.certificate)?;
+    let mut earlier = issued::unexpired(dir, name)?;
+    earlier.retain(|path| Some(path) != copy.as_ref());
+    Ok((written, earlier))
 }
 
 /// Loads `ca.pem` and `ca.key` from a directory.
@@ -297,6 +324,7 @@ fn report(
     name: &str,
     written: &Pair,
     profile: Option<&Path>,
+    earlier: &[PathBuf],
     common: &Common,
 ) -> Result<Exit, Failure> {
     if common.json {
@@ -310,6 +338,9 @@ fn report(
         });
         if let Some(profile) = profile {
             object["profile"] = json!(profile);
+        }
+        if !earlier.is_empty() {
+            object["earlier"] = json!(earlier);
         }
         output::json(&object)?;
     } else {
@@ -326,6 +357,7 @@ fn report(
         if let Some(profile) = profile {
             output::line(&format!("profile: {}", profile.display()))?;
         }
+        issued::advise_revoking(name, earlier)?;
     }
     Ok(Exit::Done)
 }

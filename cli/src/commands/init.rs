@@ -97,6 +97,7 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
     let updated = update_peers(&args.dir, &known, &peers)?;
     for bundle in &bundles {
         write_pair(&bundle.directory, "node", &bundle.issued, false)?;
+        super::cert::issued::keep_bundle(&certs, &bundle.directory)?;
         for (name, text) in [("ca.pem", &ca), (CONFIG, &bundle.config)] {
             files::write_new(&bundle.directory.join(name), text, Access::Public, false)?;
         }

@@ -1,5 +1,6 @@
 //! `annulet init`, and how the nodes that it configures found, join and rejoin their cluster.
 
+mod certificates;
 mod expiry;
 mod lost_disks;
 mod regions;

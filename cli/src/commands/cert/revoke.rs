@@ -14,7 +14,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 #[derive(Args, Debug)]
 pub(crate) struct RevokeArgs {
-    /// The certificate to revoke, such as certs/shop.pem. Of a chain, the first one is revoked
+    /// The certificate to revoke, such as certs/shop.pem, or a replaced one in certs/issued. Of a
+    /// chain, the first one is revoked
     #[arg(value_name = "FILE")]
     certificate: PathBuf,
 }
