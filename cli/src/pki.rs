@@ -225,7 +225,7 @@ pub(crate) fn serial_and_expiry(file: &[u8]) -> Option<(String, Duration)> {
     all.find_map(|pem| {
         let certificate = pem.parse_x509().ok()?;
         let end = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
-        let serial = format!("{:X}", certificate.serial);
+        let serial = format!("{:040X}", certificate.serial);
         Some((serial, Duration::from_secs(end)))
     })
 }
