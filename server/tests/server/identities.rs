@@ -164,7 +164,7 @@ async fn the_metrics_show_the_version_and_when_the_certificate_in_use_expires() 
     let mut params = node_params();
     params.not_after = date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(expires_s);
     write_certificates(directory.path(), &authority, &authority.sign(&params));
-    let identity = authority.issue(CLUSTER, "client");
+    let identity = authority.issue_for("spiffe://example.net/ns/metrics/sa/prometheus");
     let mut caller = server
         .caller(authority.client(Some(&identity), HTTP1))
         .await;
