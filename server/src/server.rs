@@ -239,7 +239,8 @@ impl Server {
         let ended = state.metadata.ended();
         let node = state.node;
         let finished = close(Arc::clone(&state)).await;
-        directory.close(finished.is_none());
+        let has_crashed = died.is_some() && ended.is_none();
+        directory.close(finished.is_none() && !has_crashed);
         release(state).await;
         match ended {
             Some(Ended::Forked(why)) => return Err(ServerError::Forked(why)),

@@ -34,7 +34,7 @@ def test_membership_changes_succeed_after_a_forced_recovery(current: Build, tmp_
             ["node", "capacity", first, 2],
             ["cluster", "apply", "--capacity", f"{second}=3"],
             ["cluster", "set", "--list-length", 4],
-            ["node", "replace", third, second],
+            ["node", "replace", third, second, "--yes"],
         ]:
             while True:
                 done = current.run("--json", *change, profile=cluster.profile, code=None)

@@ -158,15 +158,18 @@ async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
 }
 
 #[tokio::test]
-async fn node_whose_background_task_panics_exits_with_an_error() {
+async fn node_whose_background_task_panics_exits_with_an_error_and_records_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let mut config = alone(directory.path(), &Authority::new());
     config.limits.sweep_ms = 1;
     let store = Arc::new(FaultyStore::default());
-    let server = server_with_store(&store, config).await;
+    let server = server_with_store(&store, config.clone()).await;
     store.is_faulty.store(true, Ordering::Relaxed);
     let error = Running::serve(server).ended().await.unwrap_err();
     assert!(matches!(error, ServerError::TaskDied(_)), "{error}");
+    let first = FirstView::of(&config).unwrap();
+    let directory = DataDirectory::open(&config.data, owner(&first).unwrap()).unwrap();
+    assert!(directory.suspicion().unclean_stop);
 }
 
 #[tokio::test]

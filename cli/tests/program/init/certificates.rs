@@ -67,7 +67,7 @@ impl Application {
 fn start() -> Servers {
     let mut servers = Servers::new(3);
     servers.start(&[0, 1, 2]);
-    servers.await_healthy();
+    servers.found();
     run(&servers.place, "cert client shop --write default");
     servers
 }

@@ -7,10 +7,11 @@ use super::{
     FULL, Lacking, UP, corrupt, counted, health, listed, named, repair, under_replicated,
     unreadable, waits_for,
 };
+use crate::commands::membership::is_replaced;
 use crate::commands::space::{self, Outlook};
 use crate::failure::Failure;
 use annulet::Client;
-use annulet::admin::{Member, MemberStatus, NodeId, Problem, Progress, RepairStatus, View};
+use annulet::admin::{MemberStatus, NodeId, Problem, Progress, RepairStatus, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The operations that fail, and the decommissions that are blocked, while nodes are down.
@@ -33,13 +34,8 @@ pub(crate) fn down_ids(members: &[MemberStatus]) -> Vec<NodeId> {
 
 /// One line for the nodes that are down and should return, and one for those that need not.
 pub(crate) fn down(view: &View, nodes: &[NodeId]) -> Vec<String> {
-    let stays = |member: &&Member| !member.state.is_to_go();
-    let should_return = |id: &NodeId| {
-        view.member(*id).filter(stays).is_some_and(|own| {
-            let mut others = view.members.iter().filter(stays);
-            !others.any(|other| other.id != own.id && other.address == own.address)
-        })
-    };
+    let stays = |id| view.member(id).is_some_and(|own| !own.state.is_to_go());
+    let should_return = |id: &NodeId| stays(*id) && !is_replaced(view, *id);
     let (missing, going): (Vec<_>, Vec<_>) = nodes.iter().copied().partition(should_return);
     let line = |nodes: &[NodeId], remedy: &str| {
         let count = nodes.len() as u64;
