@@ -100,8 +100,11 @@ impl Engine for FaultyStore {
 /// Builds a node on this store.
 async fn server_with_store(store: &Arc<FaultyStore>, config: Config) -> Server {
     let engine: Arc<dyn Engine> = store.clone();
-    let open =
-        |config: &Config, owner: Owner| Ok((DataDirectory::open(&config.data, owner)?, engine));
+    let open = |config: &Config, owner: Owner| {
+        let mut directory = DataDirectory::open(&config.data, owner)?;
+        directory.complete()?;
+        Ok((directory, engine))
+    };
     Server::build(config, None, open).await.unwrap()
 }
 

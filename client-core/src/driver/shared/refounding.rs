@@ -19,8 +19,9 @@ use std::sync::atomic::Ordering;
 const SURVEY_AGAIN_MS: u64 = 1_000;
 
 impl Shared {
-    /// Asks the old addresses and the seeds for their views if a stranger has responded, and installs the new
-    /// cluster's if they agree. Returns whether it did. The caller holds the `refreshing` lock.
+    /// Asks the old addresses and the seeds for their views if a stranger has responded, and
+    /// installs the new cluster's if they agree. Returns whether it did. The caller holds the
+    /// `refreshing` lock.
     pub(super) async fn follow_refounding(&self, old: &View) -> bool {
         let is_suspected = || self.has_met_stranger.load(Ordering::Relaxed);
         if !is_suspected() || self.clock.mono_ms() < self.survey_due_ms.load(Ordering::Relaxed) {

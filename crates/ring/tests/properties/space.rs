@@ -77,6 +77,7 @@ impl World {
             let size = world.stored(NodeId(id)) + RESERVE_BYTES * 3 / 2 + headroom(id);
             world.sizes.insert(NodeId(id), size);
         }
+        world.controller.handle_view(&world.view, true);
         let leave = MemberCommand::Leave(LeaveMember { id: DEAD });
         world.apply(&propose_member(&world.view, ChangeId::default(), &leave, &[]).unwrap());
         world

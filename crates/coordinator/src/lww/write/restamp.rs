@@ -146,8 +146,8 @@ impl WriteOperation {
             if self.is_ahead(core, now, winner.stamp) {
                 FROM_THE_FUTURE
             } else if self.is_order_in_doubt(core) {
-                "the key was deleted at about the same time, and a replica cannot tell whether that \
-                 was before this put: retry the write"
+                "the key was deleted at about the same time, and a replica cannot tell whether \
+                 that was before this put: retry the write"
             } else {
                 return false;
             }
