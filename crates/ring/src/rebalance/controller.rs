@@ -335,13 +335,14 @@ impl Controller {
 
     /// Starts a pass. After a long gap, because another voter was the controller or this machine
     /// was paused, the recorded silences are stale and are discarded.
-    fn wake(&mut self, now_ms: u64) {
+    fn wake(&mut self, view: &View, now_ms: u64) {
         let rested_ms = now_ms.saturating_sub(self.last_pass_ms);
         // Planning and deciding take no longer than the pause that follows.
-        if rested_ms > 2 * self.pause_ms + self.silent_ms {
+        let is_late = rested_ms > 2 * self.pause_ms + self.silent_ms;
+        if is_late {
             self.silent.clear();
-            self.leavers.doubt();
         }
+        self.leavers.begin_pass(view, is_late);
         self.last_pass_ms = now_ms;
     }
 
@@ -442,8 +443,7 @@ impl Look {
         change: ChangeId,
         now_ms: u64,
     ) -> (Self, Effect) {
-        controller.wake(now_ms);
-        controller.leavers.lead(&view);
+        controller.wake(&view, now_ms);
         // An unreachable joining node is retried with the other unreachable nodes.
         let is_asked = |member: &&Member| {
             let joins = member.state == MemberState::Joining;

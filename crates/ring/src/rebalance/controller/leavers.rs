@@ -13,6 +13,8 @@ pub(super) struct Leavers {
     nodes: BTreeMap<NodeId, Leaver>,
     /// A move in a later epoch is another controller's. `None` before the first view.
     own_epoch_max: Option<u64>,
+    /// The nodes that were unheard when the last pass began.
+    watched: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +46,28 @@ impl Leavers {
     /// Handles a view that this node sees while another one is the controller.
     pub(super) fn stand_by(&mut self, view: &View) {
         self.track(view, Leaver::Inherited);
-        self.doubt();
+        self.doubt(self.unheard().collect());
         // This view is current. A decommission that makes this node the controller is its own.
         self.own_epoch_max = Some(u64::MAX);
     }
 
-    /// Assumes that another controller has heard from the nodes that this one has not.
-    pub(super) fn doubt(&mut self) {
-        let unheard = self.nodes.values_mut();
-        unheard
-            .filter(|leaver| **leaver == Leaver::Unheard)
-            .for_each(|leaver| *leaver = Leaver::Inherited);
+    /// Handles the start of a pass. A late one has interrupted only the decommissions that the last
+    /// pass knew: an idle controller makes no passes.
+    pub(super) fn begin_pass(&mut self, view: &View, is_late: bool) {
+        if is_late {
+            self.doubt(self.watched.clone());
+        }
+        self.lead(view);
+        self.watched = self.unheard().collect();
+    }
+
+    /// Assumes that another controller has heard from these nodes, if this one has not.
+    fn doubt(&mut self, nodes: Vec<NodeId>) {
+        for node in nodes {
+            if let Some(leaver @ Leaver::Unheard) = self.nodes.get_mut(&node) {
+                *leaver = Leaver::Inherited;
+            }
+        }
     }
 
     pub(super) fn handle_report(&mut self, node: NodeId, is_drained: bool) {

@@ -296,6 +296,17 @@ fn takeover_does_not_delay_a_replaced_node_or_the_decommission_that_caused_it() 
 }
 
 #[test]
+fn idle_time_before_a_decommission_does_not_delay_the_removal_of_a_dead_node() {
+    let view = leaving();
+    for leads in [true, false] {
+        let mut idle = having_seen(&active(), leads);
+        idle.handle_view(&view, true);
+        let waited_ms = removed_after_ms(idle, &view, 100 * SILENT_MS);
+        assert_eq!(waited_ms, Some(SILENT_MS));
+    }
+}
+
+#[test]
 fn decommissioning_node_is_asked_before_its_first_move() {
     let before = first(4);
     let mut controller = having_seen(&before, true);
