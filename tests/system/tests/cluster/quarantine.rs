@@ -344,7 +344,8 @@ async fn quarantined_hints_are_reported_until_an_admin_discards_them() {
 #[ignore = "long tier"]
 async fn long_tier_the_summary_names_the_nodes_with_quarantined_hints() {
     let (it, [_]) = Fixture::with_hints().await;
-    let line = format!("`annulet cluster hints`): {}\n", it.cluster.address(0));
+    let node = it.cluster.address(0);
+    let line = format!("quarantined hints: {node}; run `annulet cluster hints`\n");
     it.check("cluster status --summary", 0, &line);
     it.check("cluster status --summary --json", 0, "quarantined_hints");
 }
