@@ -221,10 +221,6 @@ function optionalFlag(name, given) {
   return given === undefined ? undefined : flag(name, given)
 }
 
-function optionalKey(_, given) {
-  return given === undefined ? undefined : key(given)
-}
-
 function bytes(name, given) {
   if (given === undefined || given === null) return undefined
   if (areBytes(given)) return given
@@ -259,15 +255,12 @@ const TAKERS = {
   expiresAtMs: moment,
   failover: flag,
   graceMs: number,
-  groupBy: text,
-  groupMaxBytes: number,
   idleAfterMs: number,
   ifAbsent: flag,
   keepTtl: flag,
   key: text,
   lazy: flag,
   level: text,
-  limit: whole,
   locks: text,
   maxBytes: number,
   maxStaleMs: number,
@@ -275,17 +268,15 @@ const TAKERS = {
   mode: text,
   mustExist: flag,
   pageEntries: whole,
-  prefix: optionalKey,
+  prefix: (_, given) => (given === undefined ? undefined : key(given)),
   profile: text,
   readLevel: text,
   region: text,
   regions: strings,
   replicas: whole,
-  reverse: flag,
   seeds: strings,
   signal,
   stale: flag,
-  startAfter: optionalKey,
   throwOnError: optionalFlag,
   timeoutMs: number,
   ttlMs: number,

@@ -141,8 +141,6 @@ class BucketPolicy {
     this.maxBytes = parcel.maybe(number)
     this.evict = parcel.flag()
     this.regions = parcel.list(text)
-    this.groupBy = parcel.maybe(text)
-    this.groupMaxBytes = parcel.maybe(number)
   }
 }
 
@@ -179,11 +177,7 @@ const resolved = (parcel) => ({ outcome: parcel.text(), version: parcel.maybe(te
 const count = (parcel) => [parcel.text(), parcel.number()]
 const counter = (parcel) => ({ value: parcel.integer(), expiresAtMs: parcel.maybe(number) })
 const page = (parcel) => ({ entries: parcel.list(scanEntry), cursor: parcel.maybe(text) })
-const numberedPage = (parcel) => ({
-  number: parcel.count(),
-  page: page(parcel),
-  isLast: parcel.flag(),
-})
+const numberedPage = (parcel) => ({ number: parcel.count(), page: parcel.maybe(page) })
 const watchEvent = (parcel) => ({
   state: parcel.text(),
   entry: parcel.maybe(entry),

@@ -136,8 +136,6 @@ impl Client {
         cache: Option<f64>,
         regions: Option<Vec<String>>,
         if_absent: bool,
-        group_by: Option<String>,
-        group_max_bytes: Option<f64>,
     ) {
         let options = BucketOptions {
             mode,
@@ -153,8 +151,6 @@ impl Client {
             cache,
             regions,
             if_absent,
-            group_by,
-            group_max_bytes,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }
@@ -173,8 +169,6 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         regions: Option<Vec<String>>,
-        group_by: Option<String>,
-        group_max_bytes: Option<f64>,
     ) {
         let changes = BucketChanges {
             read_level,
@@ -184,8 +178,6 @@ impl Client {
             max_bytes,
             evict,
             regions,
-            group_by,
-            group_max_bytes,
         };
         port.begin(id, self.client.set_bucket(name, changes));
     }

@@ -130,8 +130,6 @@ impl Client {
         cache: Option<f64>,
         regions: Option<Vec<String>>,
         if_absent: bool,
-        group_by: Option<String>,
-        group_max_bytes: Option<f64>,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -147,8 +145,6 @@ impl Client {
             cache,
             regions,
             if_absent,
-            group_by,
-            group_max_bytes,
         };
         Operation::new(self.client.create_bucket(name, options))
     }
@@ -167,8 +163,6 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         regions: Option<Vec<String>>,
-        group_by: Option<String>,
-        group_max_bytes: Option<f64>,
     ) -> Operation {
         let changes = BucketChanges {
             read_level,
@@ -178,8 +172,6 @@ impl Client {
             max_bytes,
             evict,
             regions,
-            group_by,
-            group_max_bytes,
         };
         Operation::new(self.client.set_bucket(name, changes))
     }

@@ -142,7 +142,7 @@ ODD = [
 OPTIONS = (
     "level", "timeout", "stale", "ttl", "expires_at", "context", "page_entries", "cursor", "mode",
     "replicas", "durability", "read_level", "write_level", "merge", "prefix", "must_exist",
-    "start_after", "reverse", "limit", "nothing",
+    "nothing",
 )  # fmt: skip
 
 SETTINGS = (
@@ -153,7 +153,7 @@ SETTINGS = (
 
 POLICIES = (
     "mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace",
-    "max_bytes", "evict", "cache", "regions", "group_by", "group_max_bytes",
+    "max_bytes", "evict", "cache", "regions",
 )  # fmt: skip
 
 REFUSED = object()

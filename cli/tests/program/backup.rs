@@ -5,7 +5,6 @@ mod bulk;
 mod damage;
 mod differential;
 mod encryption;
-mod groups;
 mod prune;
 mod regions;
 mod resume;

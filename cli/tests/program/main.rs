@@ -8,7 +8,6 @@ mod cluster;
 mod consistency;
 mod gateway;
 mod generate;
-mod groups;
 mod init;
 mod members;
 mod misreadings;

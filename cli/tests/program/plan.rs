@@ -225,8 +225,6 @@ fn longer_preference_lists_allow_a_higher_replication_factor() {
 #[test]
 fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
     let dev = Dev::start();
-    let epoch = || dev.run(&["cluster", "status", "--json"]).expect(0).object()["epoch"].clone();
-    let before = epoch();
     let long = "z".repeat(300);
     let zone = format!("{}={long}", dev.servers[0].1);
     let args = [
@@ -246,7 +244,8 @@ fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
         refused.stderr.contains("run the same command again"),
         "{refused:?}"
     );
-    assert_eq!(epoch(), before);
+    let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
+    assert_eq!(status["epoch"], json!(2), "only the feature level rose");
 }
 
 #[test]

@@ -421,9 +421,7 @@ impl Bucket {
     /// As the linked method.
     pub fn scan(&self, options: ScanOptions<'_>) -> Result<Scan> {
         let bucket = self.owned.get()?;
-        let options = options.read()?;
-        let limit = options.limit;
-        Ok(Scan::new(bucket.scan(options)?, limit))
+        Ok(Scan::new(bucket.scan(options.read()?)?))
     }
 
     /// See [`crate::Bucket::cached`]. [`Get::hit`] reads the cache without the runtime.

@@ -18,7 +18,6 @@ use crate::bucket_settings::ConfigureBucket;
 use crate::codec::{self, DecodeError};
 use crate::disk::DiskSpace;
 use crate::erasure::{Cleanup, EraseDeleted, Erased};
-use crate::group::BucketGroups;
 use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
 use crate::limits::{
@@ -204,8 +203,6 @@ tagged! {
         EraseDeleted(EraseDeleted) = "erase_deleted",
         /// An erasure has finished.
         Erased(Erased) = "erased",
-        /// It is created with key groups, or their limit changes.
-        Groups(BucketGroups) = "groups",
     }
 }
 

@@ -110,10 +110,7 @@ where
 async fn woken(state: &State, kind: Kind) {
     match kind {
         Kind::Forwarding => state.pipeline.forwarding_queued().await,
-        Kind::Eviction => tokio::select! {
-            () = state.meters.demanded.notified() => {}
-            () = state.pipeline.ranges().groups_changed.notified() => {}
-        },
+        Kind::Eviction => state.meters.demanded.notified().await,
         _ => state.background.wakes[kind as usize].notified().await,
     }
 }

@@ -9,7 +9,6 @@ use annulet_replica::rules::FullQuota;
 use annulet_replica::storage::{Store, StoreError};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ranges {
@@ -18,8 +17,6 @@ pub(crate) struct Ranges {
     pub(crate) fingerprints: Fingerprints,
     /// Replaced by the task that measures the buckets.
     pub(crate) full_quotas: ArcSwap<Vec<FullQuota>>,
-    /// Wakes that task after a write to a group that may be large.
-    pub(crate) groups_changed: Notify,
 }
 
 impl Ranges {
@@ -43,7 +40,6 @@ impl Ranges {
             marks,
             fingerprints,
             full_quotas: ArcSwap::default(),
-            groups_changed: Notify::new(),
         })
     }
 

@@ -70,10 +70,7 @@ impl Store for Counted<'_> {
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
-        let slice = match self.tier {
-            Tier::Memory => self.engine.range_cached(family, span)?,
-            Tier::Disk | Tier::DiskOnce => self.engine.range(family, span)?,
-        };
+        let slice = self.engine.range(family, span)?;
         let bytes = slice
             .entries
             .iter()

@@ -20,11 +20,6 @@ from harness import reserve_port
 ATTEMPT_SECONDS = 0.1
 
 
-def encoded(data: str | bytes) -> str:
-    """A key or a value for etcd's JSON gateway."""
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
 class Failover(Peer):
     """Its client has one connection, and tries the next node after any failure."""
 
@@ -73,13 +68,14 @@ class EtcdCluster(Failover, Etcd):
         return [status["header"]["member_id"] for status in statuses].index(statuses[0]["leader"])
 
     def send(self, connection: SSLSocket, key: str) -> None:
-        self.post(connection, "kv/put", key=encoded(key), value=encoded(VALUE))
+        self._post(connection, "kv/put", key=key, value=VALUE)
 
     def _status(self, port: int) -> Any:
         with self.connect(port) as connection:
-            return self.post(connection, "maintenance/status")
+            return self._post(connection, "maintenance/status")
 
-    def post(self, connection: SSLSocket, path: str, **body: object) -> Any:
+    def _post(self, connection: SSLSocket, path: str, **fields: str) -> Any:
+        body = {name: base64.b64encode(text.encode()).decode() for name, text in fields.items()}
         http = HTTPConnection(HOST)
         http.sock = connection
         http.request("POST", f"/v3/{path}", json.dumps(body))

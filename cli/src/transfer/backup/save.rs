@@ -1,6 +1,5 @@
 //! `annulet backup DEST`: saves a cluster, or one shard of it.
 
-mod known;
 mod level;
 mod reader;
 mod scan;
@@ -233,7 +232,7 @@ impl Job<'_> {
 
     fn warn(&self, warning: String) {
         let mut warnings = self.warnings.borrow_mut();
-        if warnings.len() < PROBLEMS_SHOWN && !warnings.contains(&warning) {
+        if warnings.len() < PROBLEMS_SHOWN {
             warnings.push(warning);
         }
     }

@@ -7,7 +7,6 @@ mod copy;
 mod data;
 mod epochs;
 mod fixtures;
-mod groups;
 mod many;
 mod members;
 mod recovery;

@@ -382,10 +382,9 @@ impl Replica {
                 refusal
             }
         })?;
-        let own_key = assign.replicas.is_empty().then_some(&assign.key[..]);
         let grown = super::quota::refuse_growth(
             context,
-            (assign.bucket, own_key),
+            assign.bucket,
             before,
             record.value_bytes() as u64,
         );

@@ -382,7 +382,6 @@ pub(crate) fn request(operations: Vec<Operation>) -> Request {
         budget_ms: 10_000,
         bulk: false,
         to: None,
-        groups: true,
         operations,
     }
 }

@@ -53,7 +53,6 @@ const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
 
 /// Required events in a run over all seeds.
 const REQUIRED: &[(&str, &[&str])] = &[
-    ("groups", &["ascending", "descending"]),
     (
         "operation",
         &[

@@ -128,7 +128,6 @@ impl World {
             budget_ms: 10_000,
             bulk: false,
             to: None,
-            groups: false,
             operations,
         };
         Some((codec::encode(&request).into(), Expected::Refusal(kind)))
@@ -159,7 +158,6 @@ impl World {
             budget_ms: 10_000,
             bulk: false,
             to: None,
-            groups: false,
             operations: vec![Operation::Unknown; operations],
         };
         (codec::encode(&request).into(), Expected::Failure(kind))

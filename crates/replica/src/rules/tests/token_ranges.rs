@@ -16,7 +16,6 @@ pub(super) fn whole(partition: u32) -> Scan {
         bytes_max: u32::MAX,
         value_bytes_max: u32::MAX,
         prefix: Bytes::new(),
-        reverse: false,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Job;
 use crate::workers::{Action, Outcome, Plan};
-use annulet_protocol::hash::{KeyHash, KeyId};
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,14 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest wait for a replica. It allows for a round trip between continents.
 const WAIT_MS: u64 = 500;
 
-/// A bucket, and the position of a group if only that evicts.
-pub(super) type Target = (u32, Option<KeyHash>);
-type Reads = Vec<(KeyId, u64)>;
+type Reads = Vec<(KeyHash, u64)>;
 
 /// The questions in flight.
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
-    open: BTreeMap<Target, Inquiry>,
+    /// By bucket.
+    open: BTreeMap<u32, Inquiry>,
     /// The replicas whose answer is overdue, or whose last request failed slowly, each with whether
     /// a request is in flight. Eviction does not wait for them until they answer again.
     silent: BTreeMap<NodeId, bool>,
@@ -35,7 +34,7 @@ struct Inquiry {
 /// One replica's part of an inquiry.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    target: Target,
+    bucket: u32,
     number: u64,
     peer: NodeId,
     deadline_ms: u64,
@@ -50,8 +49,8 @@ impl Inquiries {
 
     pub(super) fn ask(
         &mut self,
-        target: Target,
-        questions: BTreeMap<NodeId, Vec<KeyId>>,
+        bucket: u32,
+        questions: BTreeMap<NodeId, Vec<KeyHash>>,
         now_ms: u64,
         plan: &mut Plan<Job>,
     ) {
@@ -72,14 +71,14 @@ impl Inquiries {
                 None => drop(inquiry.awaited.insert(peer)),
             }
             let asked = Asked {
-                target,
+                bucket,
                 number: inquiry.number,
                 peer,
                 deadline_ms: inquiry.deadline_ms,
             };
             plan.start(Job::Ask(asked), Action::AskReads(peer, keys));
         }
-        self.open.insert(target, inquiry);
+        self.open.insert(bucket, inquiry);
     }
 
     pub(super) fn handle(&mut self, asked: Asked, outcome: Outcome, now_ms: u64) {
@@ -89,7 +88,7 @@ impl Inquiries {
         } else {
             self.silent.remove(&asked.peer);
         }
-        let inquiry = self.open.get_mut(&asked.target);
+        let inquiry = self.open.get_mut(&asked.bucket);
         if let Some(inquiry) = inquiry.filter(|inquiry| inquiry.number == asked.number) {
             inquiry.awaited.remove(&asked.peer);
             if let Outcome::Reads(reads) = outcome {
@@ -98,13 +97,13 @@ impl Inquiries {
         }
     }
 
-    /// Ends the inquiries that are answered or overdue. Returns their reads.
-    pub(super) fn take_answered(&mut self, now_ms: u64) -> Vec<(Target, Reads)> {
+    /// Ends the inquiries that are answered or overdue. Returns their reads, by bucket.
+    pub(super) fn take_answered(&mut self, now_ms: u64) -> Vec<(u32, Reads)> {
         let mut answered = Vec::new();
-        for (target, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
+        for (bucket, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
             let overdue = inquiry.awaited.into_iter();
             self.silent.extend(overdue.map(|peer| (peer, true)));
-            answered.push((target, inquiry.reads));
+            answered.push((bucket, inquiry.reads));
         }
         answered
     }

@@ -1,1 +1,0 @@
-"""Key groups. See tests/benchmarks/README.md."""
