@@ -45,7 +45,7 @@ with annulet.sync.connect() as client:
             "policy": {field: getattr(policy, field) for field in FIELDS},
             "entries": {
                 entry.key.hex(): {
-                    "value": entry.value.hex(),
+                    "value": entry.value.hex() if entry.is_merged else None,
                     "siblings": sorted(sibling.hex() for sibling in entry.siblings),
                     "expires_at": entry.expires_at,
                 }
