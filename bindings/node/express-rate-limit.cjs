@@ -21,7 +21,8 @@ class RateLimitStore {
   constructor(options = {}) {
     const { namespace, approximate, logger, ...rest } = asObject(options)
     const refusal = refuseInexact(approximate, 'concurrent requests cannot be counted exactly')
-    this.#connection = new Connection(rest, refusal)
+    // Fastify does not call `init`, but starts its keys with the route's path.
+    this.#connection = new Connection(rest, () => `${this.prefix}/`, refusal)
     this.#log = new OutageLog('rate-limit decrement', logger)
     this.prefix = this.#namespace = prefixOf('rate-limit', namespace)
   }

@@ -221,6 +221,10 @@ function optionalFlag(name, given) {
   return given === undefined ? undefined : flag(name, given)
 }
 
+function optionalKey(_, given) {
+  return given === undefined ? undefined : key(given)
+}
+
 function bytes(name, given) {
   if (given === undefined || given === null) return undefined
   if (areBytes(given)) return given
@@ -255,12 +259,15 @@ const TAKERS = {
   expiresAtMs: moment,
   failover: flag,
   graceMs: number,
+  groupBy: text,
+  groupMaxBytes: number,
   idleAfterMs: number,
   ifAbsent: flag,
   keepTtl: flag,
   key: text,
   lazy: flag,
   level: text,
+  limit: whole,
   locks: text,
   maxBytes: number,
   maxStaleMs: number,
@@ -268,15 +275,17 @@ const TAKERS = {
   mode: text,
   mustExist: flag,
   pageEntries: whole,
-  prefix: (_, given) => (given === undefined ? undefined : key(given)),
+  prefix: optionalKey,
   profile: text,
   readLevel: text,
   region: text,
   regions: strings,
   replicas: whole,
+  reverse: flag,
   seeds: strings,
   signal,
   stale: flag,
+  startAfter: optionalKey,
   throwOnError: optionalFlag,
   timeoutMs: number,
   ttlMs: number,

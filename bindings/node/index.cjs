@@ -22,7 +22,17 @@ const condition = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'signal')
 const updating = options('ttlMs', 'expiresAtMs', 'keepTtl', 'timeoutMs', 'signal')
 const filling = options('ttlMs', 'locks', 'waitMs', 'level', 'timeoutMs', 'signal')
 const plain = options('timeoutMs', 'signal')
-const scanning = options('prefix', 'pageEntries', 'cursor', 'level', 'timeoutMs', 'signal')
+const scanning = options(
+  'prefix',
+  'startAfter',
+  'reverse',
+  'limit',
+  'pageEntries',
+  'cursor',
+  'level',
+  'timeoutMs',
+  'signal',
+)
 const watching = options('level', 'signal')
 const aborting = options('signal')
 const creating = options(
@@ -39,6 +49,8 @@ const creating = options(
   'cache',
   'regions',
   'ifAbsent',
+  'groupBy',
+  'groupMaxBytes',
   'signal',
 )
 const setting = options(
@@ -49,6 +61,8 @@ const setting = options(
   'maxBytes',
   'evict',
   'regions',
+  'groupBy',
+  'groupMaxBytes',
   'signal',
 )
 const moving = options('replicas', 'regions', 'clientsUpgraded', 'signal')
@@ -121,18 +135,14 @@ class Scan {
   }
 
   /** Takes a page, unless another caller who asked for it has taken it before. */
-  #take({ number, page }) {
+  #take({ number, page, isLast }) {
     if (number !== this.#seen + 1) return
     this.#seen = number
-    if (page === null) {
-      this.#isOver = true
-      return
-    }
     this.#ready = this.#ready.slice(this.#at)
     this.#at = 0
     for (const entry of page.entries) this.#ready.push(entry, this.#after)
     this.#after = page.cursor
-    this.#isOver = page.cursor === null
+    this.#isOver = isLast
   }
 
   async return(value) {
@@ -381,8 +391,9 @@ class Bucket {
   }
 
   #scan(keysOnly, options, show) {
-    const { prefix, pageEntries, cursor, level, timeoutMs } = options
-    const scan = this.#native.scan(keysOnly, prefix, pageEntries, cursor, level, timeoutMs)
+    const { prefix, pageEntries, cursor, level, timeoutMs, startAfter, reverse, limit } = options
+    const rest = [pageEntries, cursor, level, timeoutMs, startAfter, reverse, limit]
+    const scan = this.#native.scan(keysOnly, prefix, ...rest)
     return new Scan(given(scan, read.handle), options, show)
   }
 }
@@ -450,6 +461,8 @@ class Client {
         options.cache,
         options.regions,
         options.ifAbsent,
+        options.groupBy,
+        options.groupMaxBytes,
       )
     })
   }
@@ -458,7 +471,8 @@ class Client {
     return run(setting, given, read.policy, (id, options) => {
       const { readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions } = options
       const changes = [readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions]
-      this.#native.setBucket(port, id, words('a name', name), ...changes)
+      const groups = [options.groupBy, options.groupMaxBytes]
+      this.#native.setBucket(port, id, words('a name', name), ...changes, ...groups)
     })
   }
 

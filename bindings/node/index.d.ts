@@ -213,6 +213,10 @@ export declare class BucketPolicy {
   readonly evict: boolean
   /** The home regions. Empty if the bucket is stored in every region. */
   readonly regions: string[]
+  /** The separator of the bucket's key groups, or `null` if it has none. */
+  readonly groupBy: string | null
+  /** The limit on the keys and values in one copy of a group, if the bucket has groups. */
+  readonly groupMaxBytes: number | null
 }
 
 /** The progress of a bucket's move, or of the erasure of the deleted buckets. */
@@ -344,11 +348,20 @@ export interface LockOptions extends CallOptions {
 }
 
 export interface ScanOptions extends LevelOptions {
-  /** Return only keys that start with this, of at most 4,096 bytes. Nodes still read all keys. */
+  /**
+   * Return only keys that start with this. If it contains the bucket's group separator, only that
+   * group is read, in byte order. Otherwise the nodes read all keys, and the result is not sorted.
+   */
   prefix?: Key | undefined
+  /** In a group, start after this key, which need not exist. */
+  startAfter?: Key | undefined
+  /** In a group, return the keys in descending order. */
+  reverse?: boolean | undefined
+  /** End after this many keys, at least 1. */
+  limit?: number | undefined
   /** How many entries to fetch at a time, at most 1,024. */
   pageEntries?: number | undefined
-  /** Resume from the `cursor` of an earlier scan. */
+  /** Resume from the `cursor` of an earlier scan of these keys. */
   cursor?: string | null | undefined
 }
 
@@ -375,8 +388,15 @@ export interface CreateBucketOptions extends CallOptions {
   evict?: boolean | undefined
   /** A size in bytes. It sets `maxBytes`, `evict` and the other defaults that suit a cache. */
   cache?: number | undefined
-  /** Return an existing bucket of this name and mode, unchanged. */
+  /** Return an existing bucket of this name, mode and separator, unchanged. */
   ifAbsent?: boolean | undefined
+  /**
+   * One ASCII character. Keys that agree up to it form a group, which is stored together and can be
+   * scanned in order. It cannot be changed later.
+   */
+  groupBy?: string | undefined
+  /** The limit on the keys and values in one copy of each group, by default 1 GiB. */
+  groupMaxBytes?: number | undefined
   /** The home regions: the bucket is stored only there. The default is every region. */
   regions?: readonly string[] | undefined
 }
@@ -396,6 +416,10 @@ export interface SetBucketOptions extends CallOptions {
   evict?: boolean | undefined
   /** The home regions, if that moves no data. `['current']` keeps it out of future regions. */
   regions?: readonly string[] | undefined
+  /** The separator cannot change, so any but the bucket's own is refused. */
+  groupBy?: string | undefined
+  /** The new limit of each group. */
+  groupMaxBytes?: number | undefined
 }
 
 export interface MoveBucketOptions extends CallOptions {
@@ -728,7 +752,7 @@ export declare class Bucket {
     keys: Iterable<Key>,
     options?: MultiDeleteOptions,
   ): Promise<(Written | AnnuletError)[]>
-  /** Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees. */
+  /** Iterates over the bucket's keys. See `Scan` for the guarantees. */
   scan(options?: ScanOptions): Scan<Buffer>
   /** Iterates over the bucket's keys and values, like `scan`. */
   scanEntries(options?: ScanOptions): Scan<ScanEntry>
@@ -788,6 +812,7 @@ export declare class Scan<T> implements AsyncIterableIterator<T> {
   /**
    * The position from which a later scan can resume, in any client. That scan repeats the current
    * page from its start. The cursor is `null` both at the start and at the end: see `isOver`.
+   * A scan that has reached its `limit` keeps a cursor if more keys may follow.
    */
   readonly cursor: string | null
   /** Whether the scan has returned all of its entries. */

@@ -28,7 +28,7 @@ class KeyvStore extends EventEmitter {
     const log = new OutageLog('cache call', logger)
     this.#log = given.flag('ignoreErrors', ignoreErrors) ? log : undefined
     this.#nearCache = nearCache === undefined ? undefined : nearCacheLimits(nearCache)
-    this.#connection = new Connection(rest)
+    this.#connection = new Connection(rest, () => this.#prefix)
   }
 
   /**

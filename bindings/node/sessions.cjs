@@ -31,7 +31,7 @@ function sessionSettings(adapter, options, renewEveryMsDefault) {
   const lifetime = new Lifetime(ttlMs, renewEveryMs)
   const prefix = prefixOf(adapter, namespace)
   const refusal = refuseInexact(approximate, 'a slow request can undo a logout')
-  return { prefix, lifetime, connection: new Connection(rest, refusal) }
+  return { prefix, lifetime, connection: new Connection(rest, () => prefix, refusal) }
 }
 
 /** @type {(name: string, value: unknown, least: number) => number} */

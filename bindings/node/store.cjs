@@ -25,6 +25,7 @@ class Connection {
   #shared
   #name
   #settings
+  #prefix
   #refusal
   /** @type {Promise<Client> | undefined} */
   #own
@@ -34,9 +35,10 @@ class Connection {
 
   /**
    * @param {StoreOptions} options
+   * @param {() => string} prefix What all keys start with. A framework may set it before first use.
    * @param {(mode: Mode) => string | undefined} [refusal] Why a mode does not suit the adapter.
    */
-  constructor({ client, bucket, ...settings }, refusal = refuseSiblings) {
+  constructor({ client, bucket, ...settings }, prefix, refusal = refuseSiblings) {
     const [setting] = Object.keys(settings)
     const { circuitBreaker = true } = settings
     this.#settings = connecting({ ...settings, circuitBreaker })
@@ -48,6 +50,7 @@ class Connection {
     }
     this.#shared = client
     this.#name = bucket === undefined ? undefined : words('bucket', bucket)
+    this.#prefix = prefix
     this.#refusal = refusal
   }
 
@@ -76,12 +79,19 @@ class Connection {
   async #find() {
     const client = this.#shared ?? (await this.#connect())
     const name = this.#name ?? client.defaultBucket()
-    const mode = (await client.buckets()).find((policy) => policy.name === name)?.mode
-    if (mode === undefined) {
+    const policy = (await client.buckets()).find((one) => one.name === name)
+    if (policy === undefined) {
       throw new Error(`bucket \`${name}\` does not exist: create it with \`annulet bucket create\``)
     }
+    const { mode, groupBy } = policy
     const why = this.#refusal(mode)
     if (why !== undefined) throw new Error(`bucket \`${name}\` has mode ${mode}, ${why}`)
+    if (groupBy !== null && this.#prefix().includes(groupBy)) {
+      throw new Error(
+        `bucket \`${name}\` groups its keys by \`${groupBy}\`, so all keys of this store would ` +
+          'form one group on the same nodes: use a bucket that was created without `--group-by`',
+      )
+    }
     return { bucket: client.bucket(name), mode }
   }
 

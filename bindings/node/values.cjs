@@ -141,6 +141,8 @@ class BucketPolicy {
     this.maxBytes = parcel.maybe(number)
     this.evict = parcel.flag()
     this.regions = parcel.list(text)
+    this.groupBy = parcel.maybe(text)
+    this.groupMaxBytes = parcel.maybe(number)
   }
 }
 
@@ -177,7 +179,11 @@ const resolved = (parcel) => ({ outcome: parcel.text(), version: parcel.maybe(te
 const count = (parcel) => [parcel.text(), parcel.number()]
 const counter = (parcel) => ({ value: parcel.integer(), expiresAtMs: parcel.maybe(number) })
 const page = (parcel) => ({ entries: parcel.list(scanEntry), cursor: parcel.maybe(text) })
-const numberedPage = (parcel) => ({ number: parcel.count(), page: parcel.maybe(page) })
+const numberedPage = (parcel) => ({
+  number: parcel.count(),
+  page: page(parcel),
+  isLast: parcel.flag(),
+})
 const watchEvent = (parcel) => ({
   state: parcel.text(),
   entry: parcel.maybe(entry),

@@ -330,7 +330,7 @@ impl Bucket {
     /// session while no majority responds and no key can be evicted.
     async fn make_room(&self, session: &Arc<State>, start: &OpContext) -> Result<()> {
         let mut failures = 0;
-        while let Some(unsettled) = session.full(start.hash) {
+        while let Some(unsettled) = session.full(start.key_id) {
             let settled = self.settle_in_time(session, start, unsettled).await;
             let Err(error) = settled else {
                 continue;
@@ -409,7 +409,7 @@ impl Bucket {
         let mut done = run(span, self.client.shared(), operation, deadline_ms).await?;
         if done
             .head
-            .is_some_and(|head| self.lacks_own_touch(start.hash, &head))
+            .is_some_and(|head| self.lacks_own_touch(start.key_id, &head))
         {
             let operation = read_operation(&start.clone().at(Level::All), head_only, None)?;
             let span = tracing::debug_span!("annulet.read", bucket = %self.name);
@@ -431,7 +431,7 @@ impl Bucket {
         match &self.session {
             Some(session) => session.prepare(start),
             None => {
-                let floor = self.own_floor(start.hash);
+                let floor = self.own_floor(start.key_id);
                 (start, floor)
             }
         }
@@ -440,7 +440,7 @@ impl Bucket {
     /// Records a version in the session, and a written one for the client's near caches too.
     fn record(&self, start: &OpContext, by: By, known: impl Fn() -> Known) {
         if by == By::Write {
-            self.remember(start.hash, &known);
+            self.remember(start.key_id, &known);
         }
         if let Some(session) = &self.session {
             session.observe(&self.client, start, by, known());
@@ -467,7 +467,7 @@ impl Bucket {
     /// time from which the TTL counts.
     fn next_stamp(&self, start: &OpContext) -> (Stamp, u64) {
         let session = self.session.as_ref();
-        let seen = session.and_then(|session| session.seen(start.hash));
+        let seen = session.and_then(|session| session.seen(start.key_id));
         let shared = self.client.shared();
         self.client.stamp_gathered();
         let now = shared.clock.now();
@@ -581,7 +581,7 @@ impl Bucket {
     /// Forgets a write that was stamped, and has failed before it was sent.
     fn withdraw(&self, start: &OpContext) {
         let mut core = self.client.shared().core();
-        core.clock.withdraw(start.hash, start.op.sequence);
+        core.clock.withdraw(start.key_id, start.op.sequence);
     }
 
     /// A write of a last-write-wins record.
@@ -593,13 +593,13 @@ impl Bucket {
     ) -> Result<WriteOperation> {
         let (stamp, expires_at_ms) = stamped;
         let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
-        let (hash, op) = (start.hash, start.op);
+        let (key_id, op) = (start.key_id, start.op);
         WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms).inspect_err(|_| {
             self.client
                 .shared()
                 .core()
                 .clock
-                .withdraw(hash, op.sequence)
+                .withdraw(key_id, op.sequence)
         })
     }
 

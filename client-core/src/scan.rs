@@ -1,11 +1,15 @@
 //! Scans a bucket, one page at a time.
 
+mod cursor;
+
 use crate::bucket::Bucket;
 use crate::options::{ReadOptions, expires_at_ms, with_expiry};
 use annulet_coordinator::scan::part::{Found, Part};
-use annulet_coordinator::scan::{self, PageLimits, ScanDone, Scanned, token_range_after};
+use annulet_coordinator::scan::{
+    self, Order, PageLimits, ScanDone, Scanned, Selection, token_range_after,
+};
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::record::Head;
@@ -63,9 +67,16 @@ pub struct ScanOptions {
     /// The timeout of each request that fills a page, 1 ms to 10 minutes. It defaults to the
     /// client's.
     pub timeout: Option<Duration>,
-    /// Only keys that start with this, at most 4,096 bytes. The servers filter the keys, but still
-    /// read all of the bucket's. Pass the same prefix with a cursor.
+    /// Only keys that start with this, at most 4,096 bytes. If it contains the bucket's [group
+    /// separator](crate::admin::BucketSpec::group_by), only that group is read, in byte order.
+    /// Otherwise the servers read all of the bucket's keys. Pass the same prefix with a cursor.
     pub prefix: Bytes,
+    /// In a scan of one group, start after this key, which need not exist. A cursor overrides it.
+    pub start_after: Option<Bytes>,
+    /// In a scan of one group, return the keys in descending order.
+    pub reverse: bool,
+    /// End after this many entries. The last page has a cursor if more may follow.
+    pub limit: Option<u64>,
 }
 
 impl Default for ScanOptions {
@@ -77,6 +88,9 @@ impl Default for ScanOptions {
             level: None,
             timeout: None,
             prefix: Bytes::new(),
+            start_after: None,
+            reverse: false,
+            limit: None,
         }
     }
 }
@@ -107,10 +121,10 @@ impl Default for ScanOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScanPage {
-    /// The entries, ordered by the hashes of their keys.
+    /// The entries, ordered by key in a scan of one group, and otherwise by position on the ring.
     pub entries: Vec<ScanEntry>,
-    /// An opaque string with which any scan of this bucket can resume after this page.
-    /// `None` after the last page.
+    /// An opaque string with which a scan of the same keys can resume after this page. It can
+    /// contain a key. `None` at the end of the bucket or the group.
     pub cursor: Option<String>,
 }
 
@@ -233,6 +247,15 @@ pub struct Scan {
     options: ScanOptions,
     /// Keys up to here are in `part` or have been returned. `None`: the whole bucket.
     position: Option<Bytes>,
+    /// The order of `position`, unless it is the start.
+    order: Option<Order>,
+    /// The entries that the limit still allows, including those in `page`.
+    left: u64,
+    /// How many times as many records as a page needs are requested. It grows while most of them
+    /// are deleted.
+    surplus: u32,
+    /// The token ranges that are fetched concurrently. With a limit, it grows with each part.
+    width: usize,
     /// No part that starts after this hash is read.
     last_hash: KeyHash,
     /// The prefetches in flight, in order.
@@ -275,22 +298,28 @@ impl Scan {
             );
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
-        if options.prefix.len() > KEY_BYTES_MAX {
-            let why = format!(
-                "the prefix is {} bytes long: the limit is {KEY_BYTES_MAX} bytes",
-                options.prefix.len()
-            );
-            return Err(Error::new(ErrorKind::InvalidInput, why));
+        let start_after = options.start_after.as_ref().map_or(0, Bytes::len);
+        for (what, bytes) in [
+            ("the prefix", options.prefix.len()),
+            ("`start_after`", start_after),
+        ] {
+            if bytes > KEY_BYTES_MAX {
+                let why =
+                    format!("{what} is {bytes} bytes long: the limit is {KEY_BYTES_MAX} bytes");
+                return Err(Error::new(ErrorKind::InvalidInput, why));
+            }
         }
-        let position = match &options.cursor {
-            Some(cursor) => parse_cursor(cursor)?,
-            None => Bytes::new(),
-        };
+        let cursor = options.cursor.as_deref().map(cursor::parse).transpose()?;
+        let (order, position) = cursor.unzip();
         Ok(Self {
             uses: bucket.uses(),
             bucket,
+            order,
+            left: options.limit.unwrap_or(u64::MAX),
+            surplus: 1,
+            width: options.limit.map_or(RANGES_AT_ONCE, |_| 1),
             options,
-            position: Some(position),
+            position: Some(position.unwrap_or_default()),
             last_hash: KeyHash(u64::MAX),
             ahead: VecDeque::new(),
             part: Part::default(),
@@ -341,12 +370,12 @@ impl Scan {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if the bucket does not exist, the cursor belongs to another bucket, or a
-    /// `strong` bucket is given a level. `Unavailable`, `Timeout` or `Overloaded` if too few
-    /// replicas of a token range respond.
+    /// `InvalidInput` if the bucket does not exist, the cursor belongs to another bucket, group or
+    /// direction, an order is requested outside a group, or a `strong` bucket is given a level.
+    /// `Unavailable`, `Timeout` or `Overloaded` if too few replicas of a token range respond.
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
         self.apply_session();
-        while self.page.len() < self.options.page_entries as usize && self.page_bytes < FULL_BYTES {
+        while self.page.len() < self.page_entries() as usize && self.page_bytes < FULL_BYTES {
             let more = if !self.part.is_empty() {
                 self.fill().await
             } else if self.position.is_none() {
@@ -419,9 +448,13 @@ impl Scan {
             return None;
         }
         self.page_bytes = 0;
+        self.left -= self.page.len() as u64;
+        if self.left == 0 {
+            self.ahead.clear();
+        }
         Some(ScanPage {
             entries: std::mem::take(&mut self.page),
-            cursor: cursor.map(|cursor| hexadecimal(&cursor)),
+            cursor: cursor.map(|cursor| cursor::format(self.order.unwrap_or_default(), &cursor)),
         })
     }
 
@@ -451,6 +484,11 @@ impl Scan {
         !self.ahead.is_empty()
     }
 
+    /// The most entries in the page that is being filled.
+    fn page_entries(&self) -> u32 {
+        self.left.min(self.options.page_entries.into()) as u32
+    }
+
     /// Where the next page begins.
     fn cursor(&self) -> Option<Bytes> {
         if self.part.is_empty() {
@@ -462,26 +500,16 @@ impl Scan {
 
     /// Reads the next part.
     async fn fetch(&mut self) -> Result<()> {
-        self.look_ahead();
-        let Some(fetch) = self.ahead.front() else {
+        let Some(position) = self.position.clone() else {
             return Ok(());
         };
-        if self.bucket.has_forgotten_since(fetch.uses) {
-            // The response may predate a version that the session has since evicted.
-            let again = self.begin(fetch.after.clone());
-            self.ahead.pop_front();
-            self.ahead.push_front(again);
-        }
-        let Some(fetch) = self.ahead.front_mut() else {
-            return Ok(());
+        let done = if self.may_be_of_group() {
+            // Each part of a group starts where the last one has ended, so none can be prefetched.
+            self.uses = self.bucket.uses();
+            Box::pin(self.request(position)).await?
+        } else {
+            self.prefetched(position).await?
         };
-        self.uses = fetch.uses;
-        let done = (&mut fetch.task).await;
-        self.ahead.pop_front();
-        let lost = |_| Err(self.bucket.lost("a scan request"));
-        let done = done
-            .unwrap_or_else(lost)
-            .inspect_err(|_| self.ahead.clear())?;
         let id = self.bucket.id();
         self.bucket_id = self.bucket_id.or(id);
         if self.bucket_id != id {
@@ -489,15 +517,22 @@ impl Scan {
                        start a new scan";
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
-        let after = std::mem::replace(&mut self.position, done.cursor.clone());
-        let after = after.unwrap_or_default();
+        self.position = done.cursor.clone();
+        self.order = Some(done.order);
+        self.width = RANGES_AT_ONCE.min(2 * self.width);
+        let is_whole = done.is_whole;
         // At time 0, no value has expired.
         let now_ms = if self.lists_expired {
             0
         } else {
             self.bucket.judged_ms()
         };
-        self.part = self.bucket.part(after, done, now_ms, &self.options);
+        self.part = self.bucket.part(done, now_ms, &self.options);
+        let is_live = |found: &&Found| !matches!(found, Found::Gone(..));
+        let live = self.part.iter().filter(is_live).count();
+        if !is_whole && 2 * live < self.page_entries() as usize {
+            self.surplus = PAGE_ENTRIES_MAX.min(4 * self.surplus);
+        }
         let is_past_end = |cursor: &Bytes| scan::position(cursor) > self.last_hash;
         if self.position.as_ref().is_none_or(is_past_end) {
             self.position = None;
@@ -506,11 +541,34 @@ impl Scan {
         Ok(())
     }
 
-    /// Prefetches the part at the current position and the next few.
-    fn look_ahead(&mut self) {
-        let Some(position) = self.position.clone() else {
-            return;
-        };
+    /// Whether the scan is of one group, or the client does not know the bucket yet.
+    fn may_be_of_group(&self) -> bool {
+        let view = self.bucket.view();
+        let bucket = view.bucket_named(self.bucket.name());
+        bucket.is_none_or(|one| {
+            view.hasher(one.number)
+                .group(&self.options.prefix)
+                .is_some()
+        })
+    }
+
+    /// Waits for the part at `position`, and prefetches the next few.
+    async fn prefetched(&mut self, position: Bytes) -> Result<ScanDone> {
+        self.look_ahead(position);
+        if self.bucket.has_forgotten_since(self.ahead[0].uses) {
+            // The response may predate a version that the session has since evicted.
+            self.ahead[0] = self.begin(self.ahead[0].after.clone());
+        }
+        self.uses = self.ahead[0].uses;
+        let done = (&mut self.ahead[0].task).await;
+        self.ahead.pop_front();
+        let lost = |_| Err(self.bucket.lost("a scan request"));
+        done.unwrap_or_else(lost)
+            .inspect_err(|_| self.ahead.clear())
+    }
+
+    /// Prefetches the part at `position` and the next few.
+    fn look_ahead(&mut self, position: Bytes) {
         while self.ahead.front().is_some_and(|f| f.after < position) {
             self.ahead.pop_front();
         }
@@ -519,7 +577,7 @@ impl Scan {
             self.ahead.push_front(fetch);
         }
         let view = self.bucket.view();
-        while self.ahead.len() < RANGES_AT_ONCE
+        while self.ahead.len() < self.width
             && let Some(last) = self.ahead.back()
             && let Some(after) = token_range_after(&view, &last.after)
             && scan::position(&after) <= self.last_hash
@@ -530,8 +588,15 @@ impl Scan {
     }
 
     fn begin(&self, after: Bytes) -> Fetch {
+        let uses = self.bucket.uses();
+        let task = self.bucket.spawn(self.request(after.clone()));
+        Fetch { after, uses, task }
+    }
+
+    /// Reads the part after a cursor.
+    fn request(&self, after: Bytes) -> impl Future<Output = Result<ScanDone>> + Send + use<> {
         let limits = PageLimits {
-            entries: self.options.page_entries,
+            entries: PAGE_ENTRIES_MAX.min(self.page_entries() * self.surplus),
             bytes: PAGE_BYTES_MAX,
             value_bytes: if self.options.keys_only {
                 0
@@ -541,17 +606,18 @@ impl Scan {
         };
         let bucket = self.bucket.clone();
         let reading = self.reading();
-        let part = (after.clone(), self.options.prefix.clone());
-        let uses = bucket.uses();
-        let task = self
-            .bucket
-            .spawn(async move { bucket.scan_part(part, limits, &reading).await });
-        Fetch { after, uses, task }
+        let selection = Selection {
+            prefix: self.options.prefix.clone(),
+            start_after: self.options.start_after.clone(),
+            reverse: self.options.reverse,
+            resumes: self.order,
+        };
+        async move { bucket.scan_part((after, selection), limits, &reading).await }
     }
 
     /// Moves the next entries of the part to the page.
     async fn fill(&mut self) -> Result<()> {
-        let room = self.options.page_entries as usize - self.page.len();
+        let room = self.page_entries() as usize - self.page.len();
         let width = if self.options.keys_only {
             HEADS_AT_ONCE
         } else {
@@ -611,151 +677,5 @@ impl Scan {
     }
 }
 
-/// Cursors are hexadecimal, so that they need no escaping in files, URLs and logs.
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Decodes a cursor into a storage key or the start of a token range.
-fn parse_cursor(cursor: &str) -> Result<Bytes> {
-    let byte = |pair: &[u8]| {
-        let digits = std::str::from_utf8(pair).ok()?;
-        let is_digit = |digit: &u8| digit.is_ascii_hexdigit();
-        u8::from_str_radix(digits, 16)
-            .ok()
-            .filter(|_| pair.iter().all(is_digit))
-    };
-    let pairs = cursor.as_bytes().chunks(2);
-    let bytes: Option<Vec<u8>> =
-        if cursor.len() <= CURSOR_DIGITS_MAX && cursor.len().is_multiple_of(2) {
-            pairs.map(byte).collect()
-        } else {
-            None
-        };
-    match bytes {
-        Some(bytes) if bytes.len() == 8 || parse_storage_key(&bytes).is_some() => Ok(bytes.into()),
-        Some(_) | None => Err(Error::new(
-            ErrorKind::InvalidInput,
-            "invalid scan cursor: pass it exactly as a page returned it",
-        )),
-    }
-}
-
-/// A hash, the bucket's number and the longest key.
-const CURSOR_DIGITS_MAX: usize = 2 * (12 + KEY_BYTES_MAX);
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::session::State;
-    use crate::testing::Silent;
-    use annulet_coordinator::testing::BUCKET;
-    use annulet_protocol::hash::storage_key;
-    use annulet_protocol::ids::OpId;
-    use annulet_protocol::record::{Origin, Record, Version};
-    use annulet_protocol::session::{Known, SESSION_KEYS_MAX};
-    use annulet_protocol::timestamp::Stamp;
-    use std::sync::Arc;
-
-    fn scanned(name: &'static str, expires_at_ms: Option<u64>) -> Scanned {
-        let key = Bytes::from_static(name.as_bytes());
-        let value = Some(Bytes::from_static(b"value"));
-        let origin = Origin {
-            stamp: Stamp(1),
-            op: OpId::default(),
-        };
-        let record = Record::seal(BUCKET, &key, origin, value.clone(), expires_at_ms);
-        let head = record.head;
-        Scanned { key, head, value }
-    }
-
-    /// A scan with these buffered entries, none of which had expired when they were fetched.
-    fn scan_with(bucket: &Bucket, entries: Vec<Scanned>) -> Scan {
-        let options = ScanOptions {
-            timeout: Some(Duration::from_millis(20)),
-            ..ScanOptions::default()
-        };
-        let mut scan = bucket.scan(options).expect("valid options");
-        let done = ScanDone {
-            bucket: BUCKET,
-            entries,
-            ..ScanDone::default()
-        };
-        scan.part = Part::new(&bucket.view(), Bytes::new(), done, 1, false);
-        scan.position = None;
-        scan
-    }
-
-    #[tokio::test]
-    async fn buffered_entry_is_reread_if_the_session_has_since_evicted_its_key() {
-        let silent = Silent::new().await;
-        let session = Arc::<State>::default();
-        let bucket = silent.bucket().in_session(Arc::clone(&session));
-        let mut scan = scan_with(&bucket, vec![scanned("k", None)]);
-        let wrote = silent.client.view().hash(BUCKET, b"k");
-        let others = (0..SESSION_KEYS_MAX as u64).map(KeyHash);
-        for hash in [wrote].into_iter().chain(others) {
-            let newer = Version {
-                stamp: Stamp(2),
-                ..Version::default()
-            };
-            session.lock().observe(hash, Known::Version(newer), true);
-        }
-        assert_eq!(session.lock().crowded(), None);
-        assert_eq!(
-            session.seen(wrote),
-            None,
-            "the key should have been evicted"
-        );
-        let error = scan.next_page().await.expect_err("no node responds");
-        assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
-    }
-
-    #[tokio::test]
-    async fn buffered_entry_that_has_since_expired_is_not_returned() {
-        let silent = Silent::new().await;
-        let entries = vec![scanned("brief", Some(2)), scanned("lasting", None)];
-        let mut scan = scan_with(&silent.bucket(), entries);
-        let page = scan.next_page().await.expect("no request is needed");
-        let entries = page.map(|page| page.entries).unwrap_or_default();
-        let keys: Vec<_> = entries.iter().map(|entry| &entry.key[..]).collect();
-        assert_eq!(keys, [b"lasting"]);
-    }
-
-    #[tokio::test]
-    async fn cancelled_page_returns_its_entries_and_a_cursor() {
-        let silent = Silent::new().await;
-        let mut fresh = silent.bucket().scan(ScanOptions::default()).unwrap();
-        assert_eq!(fresh.partial_page(), None);
-        let mut scan = scan_with(&silent.bucket(), vec![scanned("k", None)]);
-        scan.position = Some(Bytes::from_static(&[1; 8]));
-        assert!(futures_util::FutureExt::now_or_never(scan.next_page()).is_none());
-        let page = scan.partial_page().unwrap();
-        assert_eq!(page.entries.len(), 1);
-        assert_eq!(page.cursor.as_deref(), Some("0101010101010101"));
-    }
-
-    #[test]
-    fn valid_cursors_round_trip_and_invalid_ones_are_rejected() {
-        for key in [&b"k"[..], &[0xff; KEY_BYTES_MAX]] {
-            let bytes = storage_key(KeyHash(7), 3, key);
-            assert_eq!(parse_cursor(&hexadecimal(&bytes)), Ok(bytes));
-        }
-        let beginning = Bytes::from_static(&[0xab; 8]);
-        assert_eq!(parse_cursor(&hexadecimal(&beginning)), Ok(beginning));
-        let long = "00".repeat(CURSOR_DIGITS_MAX);
-        for bad in [
-            "",
-            "0",
-            "zz",
-            "+1020304050607",
-            "0011223344556677889",
-            "äöü",
-            "00 0",
-            &long,
-        ] {
-            let error = parse_cursor(bad).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::InvalidInput, "{bad}");
-        }
-    }
-}
+mod tests;

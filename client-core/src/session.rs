@@ -7,7 +7,7 @@ use crate::options::ReadOptions;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::session::{By, Session as Memory, Unsettled, is_settled, settling};
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::session::{Known, Token};
 use bytes::Bytes;
@@ -188,13 +188,13 @@ impl State {
     }
 
     /// The newest state of a key that the session has seen.
-    pub(crate) fn seen(&self, hash: KeyHash) -> Option<Known> {
-        self.lock().floor(hash).cloned()
+    pub(crate) fn seen(&self, key_id: KeyId) -> Option<Known> {
+        self.lock().floor(key_id).cloned()
     }
 
     /// Whether a read of this key may go to a single replica.
-    pub(crate) fn may_be_stale(&self, hash: KeyHash) -> bool {
-        self.lock().may_ask_few(hash)
+    pub(crate) fn may_be_stale(&self, key_id: KeyId) -> bool {
+        self.lock().may_ask_few(key_id)
     }
 
     /// Returns the read at the level that the session requires, and the oldest state that it may
@@ -202,14 +202,14 @@ impl State {
     pub(crate) fn prepare(&self, start: OpContext) -> (OpContext, Option<Known>) {
         let memory = self.lock();
         let replicas = start.replicas().count();
-        let level = memory.level(start.hash, start.level, replicas);
-        let floor = memory.floor(start.hash).cloned();
+        let level = memory.level(start.key_id, start.level, replicas);
+        let floor = memory.floor(start.key_id).cloned();
         (start.at(level), floor)
     }
 
-    /// If the session is full, the key to settle before an operation on `hash` can run.
-    pub(crate) fn full(&self, hash: KeyHash) -> Option<Unsettled> {
-        self.lock().full(hash)
+    /// If the session is full, the key to settle before an operation on `key_id` can run.
+    pub(crate) fn full(&self, key_id: KeyId) -> Option<Unsettled> {
+        self.lock().full(key_id)
     }
 
     /// Records the result of a read or write. If too many keys are unsettled, it starts settling
@@ -225,8 +225,8 @@ impl State {
         let settled = is_settled(by, bucket.mode, start.level, start.replicas().count());
         let begins = {
             let mut memory = self.lock();
-            memory.observe(start.hash, known, settled);
-            memory.place(start.hash, bucket.number, &start.key);
+            memory.observe(start.key_id, known, settled);
+            memory.place(start.key_id, start.hasher(), &start.key);
             memory.begins_to_settle(client.shared().clock.mono_ms())
         };
         if begins {
@@ -287,12 +287,12 @@ impl State {
     ) -> Result<()> {
         let view = client.view();
         self.lock().follow(&view);
-        if self.seen(unsettled.hash).is_none() {
+        if self.seen(unsettled.key_id).is_none() {
             // Another task has already settled and evicted it.
             return Ok(());
         }
         let Some((name, level)) = settling(&view, unsettled.bucket) else {
-            self.lock().remove(unsettled.hash);
+            self.lock().remove(unsettled.key_id);
             return Ok(());
         };
         let options = ReadOptions {
@@ -307,7 +307,7 @@ impl State {
             Ok(()) => self.lock().settle(&unsettled),
             // The bucket was deleted, which the client only learned during the read.
             Err(_) if settling(&client.view(), unsettled.bucket).is_none() => {
-                self.lock().remove(unsettled.hash);
+                self.lock().remove(unsettled.key_id);
             }
             Err(error) => return Err(error),
         }
@@ -333,14 +333,18 @@ mod tests {
     fn session(silent: &Silent) -> (Session, Unsettled) {
         let session = silent.client.session();
         let unsettled = Unsettled {
-            hash: silent.hash(),
+            key_id: silent.key_id(),
             bucket: BUCKET,
             key: Bytes::from_static(KEY),
             known: Known::Register(Ballot::default()),
         };
         let mut memory = session.state.lock();
-        memory.observe(unsettled.hash, unsettled.known.clone(), false);
-        memory.place(unsettled.hash, BUCKET, &unsettled.key);
+        memory.observe(unsettled.key_id, unsettled.known.clone(), false);
+        memory.place(
+            unsettled.key_id,
+            silent.client.view().hasher(BUCKET),
+            &unsettled.key,
+        );
         drop(memory);
         (session, unsettled)
     }
@@ -351,7 +355,7 @@ mod tests {
         let shared = silent.client.shared();
         let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
         let now = shared.clock.now();
-        shared.core().clock.observe(silent.hash(), ahead, now);
+        shared.core().clock.observe(silent.key_id(), ahead, now);
         let token = silent.client.session().to_bytes().await;
         let token = Token::decode(&token.expect("a short token")).expect("just encoded");
         assert!(token.reached >= ahead);
@@ -363,7 +367,7 @@ mod tests {
         let (session, unsettled) = session(&silent);
         let settled = session.state.settle(&silent.client, unsettled, None).await;
         assert_eq!(settled, Ok(()));
-        assert_eq!(session.state.seen(silent.hash()), None);
+        assert_eq!(session.state.seen(silent.key_id()), None);
     }
 
     /// Fills a session with unsettled keys.
@@ -372,9 +376,9 @@ mod tests {
         let mut memory = session.state.lock();
         for number in 0..KEYS_MAX {
             let key = Bytes::from(number.to_string());
-            let hash = view.hash(BUCKET, &key);
-            memory.observe(hash, Known::Version(Version::default()), false);
-            memory.place(hash, BUCKET, &key);
+            let key_id = view.key_id(BUCKET, &key);
+            memory.observe(key_id, Known::Version(Version::default()), false);
+            memory.place(key_id, silent.client.view().hasher(BUCKET), &key);
         }
     }
 
@@ -438,26 +442,29 @@ mod tests {
         fill(&silent, &session);
         // A key of a deleted bucket settles without a request. No replica answers for the others.
         let key = Bytes::from_static(b"1");
-        let hash = silent.client.view().hash(BUCKET, &key);
-        session.state.lock().place(hash, BUCKET + 1, &key);
+        let key_id = silent.client.view().key_id(BUCKET, &key);
+        session
+            .state
+            .lock()
+            .place(key_id, silent.client.view().hasher(BUCKET + 1), &key);
         let goes_on = session.state.settle_next(&silent.client).await;
         assert!(goes_on, "settling should continue after progress");
-        assert_eq!(session.state.seen(hash), None);
+        assert_eq!(session.state.seen(key_id), None);
     }
 
     #[tokio::test]
     async fn session_is_exported_although_one_key_is_unavailable() {
         let silent = Silent::new().await;
         let session = silent.client.session();
-        let first = KeyHash(0);
+        let first = KeyId(0);
         for number in 0..3_000 {
             // No replica answers for the first key. The others need none: their bucket is deleted.
             let bucket = BUCKET + u32::from(number > 0);
-            let hash = KeyHash(number);
+            let key_id = KeyId(number);
             let key = number.to_string().into_bytes();
             let mut memory = session.state.lock();
-            memory.observe(hash, Known::Version(Version::default()), false);
-            memory.place(hash, bucket, &key);
+            memory.observe(key_id, Known::Version(Version::default()), false);
+            memory.place(key_id, silent.client.view().hasher(bucket), &key);
         }
         let token = session
             .to_bytes()
@@ -466,7 +473,7 @@ mod tests {
         let token = Token::decode(&token).expect("just encoded");
         let mut kept = token.entries.iter();
         assert!(
-            kept.any(|seen| seen.hash == first),
+            kept.any(|seen| seen.id == first),
             "dropped a key that a majority may lack"
         );
     }

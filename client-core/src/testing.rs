@@ -13,7 +13,7 @@ use crate::net::dialer::Dialer;
 use crate::system;
 use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::testing::{BUCKET, KEY};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::{Member, View};
@@ -62,8 +62,8 @@ impl Silent {
     }
 
     /// The hash of the test key.
-    pub(crate) fn hash(&self) -> KeyHash {
-        self.client.view().hash(BUCKET, KEY)
+    pub(crate) fn key_id(&self) -> KeyId {
+        self.client.view().key_id(BUCKET, KEY)
     }
 }
 

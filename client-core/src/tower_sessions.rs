@@ -4,6 +4,7 @@
 
 mod changes;
 
+use crate::facade::prefix;
 use crate::{Bucket, Committed, Entry, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use tower_sessions_core::session_store::{self, SessionStore};
 /// Keeps each session as JSON under `session:ID`, with a TTL up to its expiry date.
 ///
 /// The bucket must have mode `strong`, unless [`Store::with_approximate`] allows `lww`. Log in with
-/// `Session::cycle_id`.
+/// `Session::cycle_id`. A bucket whose group separator occurs in `session:` is refused.
 ///
 /// A slow request undoes no logout. `save` does not recreate a session that this store has loaded,
 /// created or deleted. If it would restore a field that another request has removed or replaced,
@@ -45,6 +46,7 @@ const GENERATION_MAX: usize = 50_000;
 const LOADED: &str = "annulet.loaded";
 /// The stored field that names the request whose own fields are stored. It is never loaded.
 const WRITER: &str = "annulet.writer";
+const KEY_PREFIX: &str = "session:";
 /// The default of tower-sessions.
 const COOKIE_NAME: &str = "id";
 
@@ -168,8 +170,8 @@ impl Store {
 
     fn key(&self, id: Id) -> String {
         match &*self.cookie_name {
-            COOKIE_NAME => format!("session:{id}"),
-            name => format!("session:{id}.{name}"),
+            COOKIE_NAME => format!("{KEY_PREFIX}{id}"),
+            name => format!("{KEY_PREFIX}{id}.{name}"),
         }
     }
 
@@ -186,6 +188,7 @@ impl Store {
         let is_loaded = record.data.contains_key(LOADED);
         let must_exist = !is_new && (is_loaded || self.seen().contains(&record.id));
         let mode = bucket.mode().await?;
+        prefix::check(bucket, KEY_PREFIX)?;
         if mode != Mode::Strong && !(mode == Mode::Lww && self.is_approximate) {
             let why = format!(
                 "cannot save a session in bucket `{}`, whose mode {mode} lets a slow request undo \

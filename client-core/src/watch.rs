@@ -8,7 +8,7 @@ mod task;
 use crate::client::Client;
 use crate::options::Entry;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::level::Level;
 use bytes::Bytes;
 use futures_util::Stream;
@@ -190,7 +190,7 @@ impl fmt::Debug for Watch {
 /// The keys of a bucket that have changed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Changed<'a> {
-    Keys(&'a [KeyHash]),
+    Keys(&'a [KeyId]),
     /// Notices were missed, so any key may have.
     Unknown,
 }

@@ -4,7 +4,7 @@
 use crate::clock;
 use crate::metrics::Metrics;
 use crate::metrics::buckets::{BucketMetrics, Series};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::record::Record;
 use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
@@ -46,7 +46,7 @@ pub(crate) struct Metered(BTreeMap<u32, Demand>);
 struct Demand {
     meter: Arc<Meter>,
     /// The index of each operation, with the key if it reads from an evicting bucket.
-    operations: Vec<(usize, Option<KeyHash>)>,
+    operations: Vec<(usize, Option<KeyId>)>,
 }
 
 impl Meters {
@@ -132,7 +132,7 @@ impl Meters {
                 operations: Vec::new(),
             });
             let read_key = match operation {
-                Operation::Read(read) if meter.limit.evict => Some(view.hash(number, &read.key)),
+                Operation::Read(read) if meter.limit.evict => Some(view.key_id(number, &read.key)),
                 _ => None,
             };
             demand.operations.push((index, read_key));

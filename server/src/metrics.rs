@@ -56,6 +56,8 @@ pub(crate) struct Metrics {
     pub(crate) bulk_operations: Counter,
     pub(crate) refusals: Family<RefusalLabels, Counter>,
     pub(crate) reads_from_memory: Counter,
+    pub(crate) scan_examined: Counter,
+    pub(crate) scan_returned: Counter,
     pub(crate) write_batch: Histogram,
     pub(crate) sync_seconds: Histogram,
     pub(crate) disk_slow: Gauge,
@@ -149,6 +151,8 @@ impl Metrics {
             bulk_operations: Counter::default(),
             refusals: Family::default(),
             reads_from_memory: Counter::default(),
+            scan_examined: Counter::default(),
+            scan_returned: Counter::default(),
             write_batch: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
             sync_seconds: seconds(),
             disk_slow: Gauge::default(),
@@ -308,6 +312,10 @@ impl Metrics {
         r.register("refusals", "Refusals, by kind", self.refusals.clone());
         let help = "Read operations served entirely from memory";
         r.register("reads_from_memory", help, self.reads_from_memory.clone());
+        let help = "Records that scans read, including deleted keys and those without the prefix";
+        r.register("scan_examined_records", help, self.scan_examined.clone());
+        let help = "Records with a value that scans returned";
+        r.register("scan_returned_records", help, self.scan_returned.clone());
         r.register(
             "write_batch",
             "Writes per group commit",

@@ -14,7 +14,7 @@ pub(crate) mod wrap;
 
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use annulet_replica::storage::memory::MemoryStore;
-use annulet_replica::storage::{Batch, Family, Store, StoreError};
+use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use bytes::Bytes;
 
 /// The result of reading one key.
@@ -37,6 +37,14 @@ pub trait Engine: Store + Send + Sync {
     /// Reads keys without waiting for the disk. One that is not in memory gives [`NOT_CACHED`].
     fn read_cached(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
         self.read(family, keys)
+    }
+
+    /// Reads a short span of one group without waiting for the disk.
+    ///
+    /// # Errors
+    /// [`StoreError::Busy`] for any other span, and otherwise the same as [`Store::range`].
+    fn range_cached(&self, _family: Family, _span: &Span) -> Result<Slice, StoreError> {
+        Err(StoreError::Busy(String::new()))
     }
 
     /// Whether reading a record needs no work beyond a lookup in the cache.

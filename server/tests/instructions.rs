@@ -128,6 +128,7 @@ fn requests() -> impl Iterator<Item = Request> {
             budget_ms: 1_000,
             bulk: false,
             to: None,
+            groups: true,
             operations,
         }
     })

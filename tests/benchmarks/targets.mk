@@ -29,8 +29,8 @@ tune-cli: rocksdb ## The same for speed work, into target/tune/annulet; benchmar
 	$(STAGE) $@ cargo build --profile tune -p annulet-cli
 
 # Each word of CASES is GROUP or GROUP/CASE. Any other word is a case of `compare`.
-BENCH_GROUPS := compare redis requests cache cold steady maintenance faults regions backup \
-    overload contended memory
+BENCH_GROUPS := compare redis requests cache groups cold steady maintenance faults regions \
+    backup overload contended memory
 qualify = $(if $(filter $(BENCH_GROUPS),$(1))$(findstring /,$(1)),,compare/)$(1)
 NAMED := $(or $(foreach word,$(CASES),$(call qualify,$(word))),compare)
 NAMED_GROUPS := $(foreach word,$(NAMED),$(firstword $(subst /, ,$(word))))
@@ -83,7 +83,7 @@ measure-requests: setup $(BUILD)-cli bench-redis-py
 	$(call install_client,python)
 	$(call bench_python,$(MEASURED)/annulet) bindings/python/bench/django_requests.py $(ARGS)
 
-measure-cache measure-regions: measure-%: setup $(BUILD)-cli bench-redis-py
+measure-cache measure-groups measure-regions: measure-%: setup $(BUILD)-cli bench-redis-py
 	$(call install_client,python)
 	$(call bench_python,$(MEASURED)/annulet) -m $* $(call cases,$*) $(SCALED)
 

@@ -295,7 +295,7 @@ class Tour:
             self.cli("top --duration 1ms")
 
     def moving_bucket(self) -> None:
-        """The fixture has two regions and a cache. Its move waits, because node 4 stays down."""
+        """The fixture has two regions and a cache. Its move and its level wait for node 4."""
         stored.unpack(stored.checked_in("0.5.0") / "move", self.work / "move")
         with Cluster(self.server, self.work / "move") as cluster:
             self.profile = cluster.profile

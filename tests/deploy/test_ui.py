@@ -542,6 +542,31 @@ def test_each_sibling_shows_its_own_expiry(cluster, page, expect):
         screenshots(page, "siblings")
 
 
+def test_a_group_is_browsed_in_either_order(cluster, page, expect):
+    cluster.await_feature_level(cluster.build)
+    cluster.cli("bucket", "create", "chats", "--mode", "lww", "--group-by", "/")
+    cluster.cli("mput", "--bucket", "chats", "a/1=v", "a/2=v", "a/3=v", "b/1=v")
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Buckets")
+        expect(bucket_cells(page, "chats", "Groups")).to_contain_text("/")
+        page.get_by_role("link", name="chats").click()
+        keys, search = page.locator("#key-list button"), page.get_by_label("Key or prefix")
+        expect(keys).to_have_count(4)
+        expect(page.get_by_label("Reverse")).to_be_hidden()
+        search.fill("a/")
+        page.get_by_label("Start after").fill("a/3")
+        page.get_by_label("Reverse").check()
+        expect(keys).to_have_text(["a/2", "a/1"])
+        page.reload()
+        expect(keys).to_have_text(["a/2", "a/1"])
+        expect(page.locator("#key-order")).to_have_text("in reverse key order")
+        screenshots(page, "group")
+        search.fill("")
+        search.press("Enter")
+        expect(keys).to_have_count(4)
+
+
 def test_back_and_reload_keep_the_bucket_prefix_page_and_key(cluster, page, expect):
     users = "users &?#=%`"
     for name in (users, "carts"):

@@ -439,6 +439,7 @@ impl Bucket {
     }
 
     #[napi]
+    #[allow(clippy::too_many_arguments, reason = "each is an option in JavaScript")]
     pub fn scan<'env>(
         &self,
         env: &'env Env,
@@ -448,6 +449,9 @@ impl Bucket {
         cursor: Option<String>,
         level: Option<String>,
         timeout_ms: Option<f64>,
+        start_after: Option<Key<'_>>,
+        reverse: bool,
+        limit: Option<i64>,
     ) -> Result<Vec<Unknown<'env>>> {
         let options = ScanOptions {
             keys_only,
@@ -456,6 +460,9 @@ impl Bucket {
             level: level.as_deref(),
             timeout_ms,
             prefix: prefix.map(bytes_of),
+            start_after: start_after.map(bytes_of),
+            reverse,
+            limit,
         };
         encoded(env, self.bucket.scan(options))
     }

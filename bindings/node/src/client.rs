@@ -136,6 +136,8 @@ impl Client {
         cache: Option<f64>,
         regions: Option<Vec<String>>,
         if_absent: bool,
+        group_by: Option<String>,
+        group_max_bytes: Option<f64>,
     ) {
         let options = BucketOptions {
             mode,
@@ -151,6 +153,8 @@ impl Client {
             cache,
             regions,
             if_absent,
+            group_by,
+            group_max_bytes,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }
@@ -169,6 +173,8 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         regions: Option<Vec<String>>,
+        group_by: Option<String>,
+        group_max_bytes: Option<f64>,
     ) {
         let changes = BucketChanges {
             read_level,
@@ -178,6 +184,8 @@ impl Client {
             max_bytes,
             evict,
             regions,
+            group_by,
+            group_max_bytes,
         };
         port.begin(id, self.client.set_bucket(name, changes));
     }

@@ -106,14 +106,14 @@ impl Encode for annulet::ScanEntry {
 }
 
 impl Encode for facade::NumberedPage {
-    /// The page number and, unless the scan has finished, the entries and the next cursor.
+    /// The page number, the entries, the next cursor, and whether the scan has ended.
     fn encode_into(self, buffer: &mut ResultBuffer) {
         // No scan has 2^32 pages, so the number fits.
         buffer.count(self.number as usize);
-        buffer.maybe(self.page, |buffer, page| {
-            page.entries.encode_into(buffer);
-            buffer.maybe(page.cursor.as_deref(), ResultBuffer::text);
-        });
+        let page = self.page.unwrap_or_default();
+        page.entries.encode_into(buffer);
+        buffer.maybe(page.cursor.as_deref(), ResultBuffer::text);
+        buffer.flag(self.is_last);
     }
 }
 
@@ -131,6 +131,8 @@ impl Encode for facade::BucketPolicy {
         self.max_bytes.encode_into(buffer);
         buffer.flag(self.evict);
         texts(buffer, &self.regions);
+        buffer.maybe(self.group_by.as_deref(), ResultBuffer::text);
+        self.group_max_bytes.encode_into(buffer);
     }
 }
 

@@ -256,7 +256,7 @@ const ODD = [
 const OPTIONS = [
   'level', 'timeoutMs', 'stale', 'ttlMs', 'expiresAtMs', 'context', 'pageEntries', 'cursor', 'mode',
   'replicas', 'durability', 'readLevel', 'writeLevel', 'merge', 'signal', 'nothing', 'prefix',
-  'mustExist',
+  'mustExist', 'startAfter', 'reverse', 'limit',
 ]
 const SETTINGS = [
   'profile', 'timeoutMs', 'level', 'zone', 'region', 'connectionsMax', 'idleAfterMs', 'checkOneIn',
@@ -265,7 +265,7 @@ const SETTINGS = [
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',
-  'signal', 'maxBytes', 'evict', 'cache', 'regions',
+  'signal', 'maxBytes', 'evict', 'cache', 'regions', 'groupBy', 'groupMaxBytes',
 ]
 const REFUSED = Symbol('refused')
 

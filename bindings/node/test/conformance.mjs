@@ -228,6 +228,7 @@ class Runner {
       case 'set_bucket': {
         const names = ['mode', 'replicas', 'durability', 'read_level', 'write_level', 'ttl_ms']
         names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache', 'regions', 'if_absent')
+        names.push('group_by', 'group_max_bytes')
         const options = this.options(step, ...names)
         return client[camel(step.do)](this.name(step, 'name'), options)
       }
@@ -333,7 +334,9 @@ class Runner {
   }
 
   async scan(step, bucket) {
-    const options = this.options(step, 'page_entries', 'cursor', 'level', 'timeout_ms')
+    const names = ['page_entries', 'cursor', 'level', 'timeout_ms', 'reverse', 'limit']
+    const options = this.options(step, ...names)
+    if (step.start_after !== undefined) options.startAfter = this.key(step, step.start_after)
     if (step.prefix !== undefined) options.prefix = this.key(step, step.prefix)
     const scan = step.values ? bucket.scanEntries(options) : bucket.scan(options)
     const most = step.pages === undefined ? Infinity : step.count
@@ -346,10 +349,11 @@ class Runner {
     if (step.count !== undefined) assert.equal(found.length, step.count)
     if (step.keys !== undefined) {
       const keys = step.keys.map((key) => this.key(step, key))
-      assert.deepEqual(sorted(found), keys)
+      assert.deepEqual(step.ordered ? found : sorted(found), keys)
     }
     if (step.entries !== undefined) {
-      const pairs = found.map(({ key, value }) => `${key} ${value}`).sort()
+      const pairs = found.map(({ key, value }) => `${key} ${value}`)
+      if (!step.ordered) pairs.sort()
       const entries = this.entries(step).map(([key, value]) => `${key} ${value}`)
       assert.deepEqual(pairs, entries)
     }

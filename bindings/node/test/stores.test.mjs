@@ -99,6 +99,24 @@ test('an unsuitable bucket is named, and the store works once it is replaced', a
   await client.deleteBucket('node-late')
 })
 
+test('a bucket is refused if its separator is in the prefix of the keys', async (t) => {
+  for (const [groupBy, refused] of [[':', [0, 1, 2]], ['/', [2]], ['|', []]]) {
+    const bucket = `node-grouped-${groupBy.charCodeAt(0)}`
+    await client.createBucket(bucket, { mode: 'strong', groupBy })
+    t.after(() => client.deleteBucket(bucket))
+    const writes = [
+      () => new KeyvStore({ client, bucket }).set('k', 'v'),
+      () => sessionStore(session, { client, bucket }).set('k', {}),
+      () => new RateLimitStore({ client, bucket }).increment('k'),
+    ]
+    for (const [index, write] of writes.entries()) {
+      if (refused.includes(index)) await assert.rejects(write, /groups its keys by.*--group-by/)
+      else await write()
+    }
+    assert.equal(await client.bucket(bucket).clear(), writes.length - refused.length)
+  }
+})
+
 test('a store recovers from a missing profile and from servers that are down', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'annulet-store-'))
   t.after(() => rmSync(directory, { recursive: true }))

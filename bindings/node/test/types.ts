@@ -22,6 +22,7 @@ export async function carts(signal: AbortSignal): Promise<void> {
   await carts.put('likes', liked, { context: entry?.context })
   if (counterTotal(liked) > 1) setOf([...setElements(null), 'new']).readUInt8(0)
   for await (const key of carts.scan({ pageEntries: 10 })) key.readUInt8(0)
+  carts.scanEntries({ prefix: 'a/', startAfter: Buffer.from('a/1'), reverse: true, limit: 20 })
   carts.scan({ cursor: carts.scan().cursor })
   for await (const { key, value } of carts.scanEntries()) key.equals(value ?? key)
   for (const one of await carts.multiGet(['a', Buffer.from('b')])) {

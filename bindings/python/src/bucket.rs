@@ -339,6 +339,10 @@ impl Bucket {
         Operation::new(self.bucket.multi_delete(all(keys), options))
     }
 
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "each is a keyword argument in Python"
+    )]
     fn scan(
         &self,
         py: Python<'_>,
@@ -348,10 +352,16 @@ impl Bucket {
         cursor: Option<String>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
+        start_after: Option<Key>,
+        reverse: bool,
+        limit: Option<SaturatingInt>,
     ) -> PyResult<Scan> {
         let options = ScanOptions {
             keys_only,
             prefix: prefix.map(|prefix| prefix.0),
+            start_after: start_after.map(|key| key.0),
+            reverse,
+            limit: limit.map(|limit| limit.0),
             page_entries: page_entries.map(|entries| entries.0),
             cursor,
             level,
@@ -367,6 +377,14 @@ impl Bucket {
     fn cached(&self, py: Python<'_>, max_stale: Milliseconds, max_bytes: f64) -> PyResult<Self> {
         let cached = self.bucket.cached(max_stale.0, max_bytes);
         cached.map(Self::new).map_err(|error| py_error(py, &error))
+    }
+
+    fn find(&self) -> Operation {
+        Operation::new(facade::find_bucket(&self.bucket))
+    }
+
+    fn check_prefix(&self, py: Python<'_>, prefix: &str) -> PyResult<()> {
+        facade::check_prefix(&self.bucket, prefix).map_err(|error| py_error(py, &error))
     }
 
     fn origin(&self) -> Option<(String, String, u16)> {

@@ -130,6 +130,8 @@ impl Client {
         cache: Option<f64>,
         regions: Option<Vec<String>>,
         if_absent: bool,
+        group_by: Option<String>,
+        group_max_bytes: Option<f64>,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -145,6 +147,8 @@ impl Client {
             cache,
             regions,
             if_absent,
+            group_by,
+            group_max_bytes,
         };
         Operation::new(self.client.create_bucket(name, options))
     }
@@ -163,6 +167,8 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         regions: Option<Vec<String>>,
+        group_by: Option<String>,
+        group_max_bytes: Option<f64>,
     ) -> Operation {
         let changes = BucketChanges {
             read_level,
@@ -172,6 +178,8 @@ impl Client {
             max_bytes,
             evict,
             regions,
+            group_by,
+            group_max_bytes,
         };
         Operation::new(self.client.set_bucket(name, changes))
     }

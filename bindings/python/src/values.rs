@@ -117,6 +117,10 @@ pub(crate) struct BucketPolicy {
     evict: bool,
     /// The home regions. Empty if the bucket is stored in every region.
     regions: Vec<String>,
+    /// The separator of the bucket's key groups, or `None` if it has none.
+    group_by: Option<String>,
+    /// The limit on the keys and values in one copy of a group, if the bucket has groups.
+    group_max_bytes: Option<u64>,
 }
 
 /// The progress of a bucket's move, or of the erasure of the deleted buckets.
@@ -391,7 +395,7 @@ impl BucketPolicy {
     #[new]
     #[pyo3(signature = (
         name, mode, replicas, durability, read_level, write_level, ttl, merge, grace,
-        max_bytes = None, evict = false, regions = None,
+        max_bytes = None, evict = false, regions = None, group_by = None, group_max_bytes = None,
     ))]
     #[expect(clippy::too_many_arguments, reason = "one for each field")]
     fn new(
@@ -407,6 +411,8 @@ impl BucketPolicy {
         max_bytes: Option<u64>,
         evict: bool,
         regions: Option<Vec<String>>,
+        group_by: Option<String>,
+        group_max_bytes: Option<u64>,
     ) -> Self {
         Self {
             name,
@@ -421,6 +427,8 @@ impl BucketPolicy {
             max_bytes,
             evict,
             regions: regions.unwrap_or_default(),
+            group_by,
+            group_max_bytes,
         }
     }
 
@@ -440,6 +448,9 @@ impl BucketPolicy {
             this.evict,
             &this.regions,
         );
+        // PyO3 converts no tuple of more than twelve.
+        let fields = fields.into_bound_py_any(object.py())?;
+        let fields = fields.add((&this.group_by, this.group_max_bytes))?;
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
 
@@ -547,7 +558,7 @@ impl IntoPython for annulet::Written {
 }
 
 impl IntoPython for facade::NumberedPage {
-    /// The page number, its entries or `None`, and the next page's cursor.
+    /// The page number, its entries, the next page's cursor, and whether the scan has ended.
     fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let entry = |entry: annulet::ScanEntry| -> PyResult<ScanEntry> {
             let value = entry.value.map(|value| bytes(py, &value));
@@ -560,12 +571,10 @@ impl IntoPython for facade::NumberedPage {
                 expires_at: seconds(entry.expires_at_ms),
             })
         };
-        let Some(page) = self.page else {
-            return (self.number, py.None(), py.None()).into_bound_py_any(py);
-        };
+        let page = self.page.unwrap_or_default();
         let entries = page.entries.into_iter().map(entry);
         let entries = entries.collect::<PyResult<Vec<_>>>()?;
-        (self.number, entries, page.cursor).into_bound_py_any(py)
+        (self.number, entries, page.cursor, self.is_last).into_bound_py_any(py)
     }
 }
 
@@ -584,6 +593,8 @@ impl IntoPython for facade::BucketPolicy {
             max_bytes: self.max_bytes,
             evict: self.evict,
             regions: self.regions,
+            group_by: self.group_by,
+            group_max_bytes: self.group_max_bytes,
         };
         policy.into_bound_py_any(py)
     }

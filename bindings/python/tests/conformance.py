@@ -244,7 +244,8 @@ class Runner:
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
             limits = ("max_bytes", "evict", "cache", "regions", "clients_upgraded", "if_absent")
-            options = {name: step[name] for name in names + limits if name in step}
+            groups = ("group_by", "group_max_bytes")
+            options = {name: step[name] for name in names + limits + groups if name in step}
             if step.get("max_bytes") == "infinite":
                 options["max_bytes"] = math.inf
             for name in ("ttl", "grace"):
@@ -388,8 +389,12 @@ class Runner:
                 return {"highest_token": is_highest}
 
     async def scan(self, step: Step, bucket: Any, options: dict[str, Any]) -> Any:
-        if "page_entries" in step:
-            options["page_entries"] = step["page_entries"]
+        options |= {
+            name: step[name] for name in ("page_entries", "reverse", "limit") if name in step
+        }
+        if "start_after" in step:
+            options["start_after"] = self.key(step, step["start_after"])
+        arranged: Any = list if step.get("ordered") else sorted
         call = bucket.scan_entries if step.get("values") else bucket.scan
         scan = call(cursor=self.given(step, "cursor"), **options)
         most = step["count"] if "pages" in step else math.inf
@@ -402,9 +407,9 @@ class Runner:
         if "count" in step:
             assert len(found) == step["count"], found
         if "keys" in step:
-            assert sorted(found) == [self.key(step, key) for key in step["keys"]], found
+            assert arranged(found) == [self.key(step, key) for key in step["keys"]], found
         if "entries" in step:
-            pairs = sorted((entry.key, entry.value) for entry in found)
+            pairs = arranged((entry.key, entry.value) for entry in found)
             assert pairs == self.entries(step), pairs
         unmerged = [entry for entry in found if step.get("values") and not entry.is_merged]
         return {"cursor": scan.cursor, "unmerged": len(unmerged)}

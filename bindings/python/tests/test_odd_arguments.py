@@ -142,7 +142,7 @@ ODD = [
 OPTIONS = (
     "level", "timeout", "stale", "ttl", "expires_at", "context", "page_entries", "cursor", "mode",
     "replicas", "durability", "read_level", "write_level", "merge", "prefix", "must_exist",
-    "nothing",
+    "start_after", "reverse", "limit", "nothing",
 )  # fmt: skip
 
 SETTINGS = (
@@ -153,7 +153,7 @@ SETTINGS = (
 
 POLICIES = (
     "mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace",
-    "max_bytes", "evict", "cache", "regions",
+    "max_bytes", "evict", "cache", "regions", "group_by", "group_max_bytes",
 )  # fmt: skip
 
 REFUSED = object()

@@ -44,6 +44,7 @@ INVALIDATES = """
             assert int({}) >= own
     together(work)
 """
+GROUPED: dict[str, Any] = {"chats": {}, "devices": {"mode": "strong", "ttl": 30 * 86_400}}
 CHECKS = {
     "cache": INVALIDATES.format('invalidate(page, "home")', 'page("home")'),
     "tags": INVALIDATES.format('invalidate("ada")', 'page("home", ["ada", "news"])'),
@@ -61,6 +62,67 @@ CHECKS = {
         # A write at `available` reaches the other replica later.
         while {*map(int, Cart("shared", level="quorum").items().values())} != {*range(0, 12, 2)}:
             time.sleep(0.1)
+    """,
+    "chat": """
+        def chatter(number):
+            own = [send("busy", str(number), str(count)) for count in range(5)]
+            seen, page = [], history("busy", limit=7)
+            while page:
+                seen += [message["id"] for message in page]
+                page = history("busy", before=seen[-1], limit=7)
+            assert seen == sorted(set(seen), reverse=True) and set(own) <= set(seen)
+            return own
+        send("busy/other", "eve", "elsewhere")
+        sent = sorted(sum(together(chatter), []), reverse=True)
+        assert [message["id"] for message in history("busy", limit=100)] == sent
+    """,
+    "devices": """
+        def browser(user, name):
+            client = app.test_client()
+            assert client.post("/login", data={"user": user, "name": name}).status_code == 200
+            return client.get_cookie("session").value
+        def call(cookie, method, path, **data):
+            client = app.test_client()
+            client.set_cookie("session", cookie)
+            response = client.open(path, method=method, data=data)
+            assert response.status_code in (200, 401), response.status_code
+            return response, getattr(client.get_cookie("session"), "value", cookie)
+        def listed(cookie):
+            return call(cookie, "GET", "/devices")[0].json
+        bystander = browser("bob/", "other")
+
+        # A save that has passed its check finishes after the logout.
+        slow, other = browser("bob", "slow"), browser("bob", "other")
+        def slow_save():
+            set_theme()
+            with ThreadPoolExecutor() as thread:
+                thread.submit(call, other, "POST", "/logout-everywhere").result()
+            return ""
+        app.view_functions["set_theme"] = slow_save
+        response, saved = call(slow, "POST", "/theme", theme="dark")
+        app.view_functions["set_theme"] = set_theme
+        assert response.status_code == 200 and saved != slow
+        assert listed(slow) is listed(saved) is listed(other) is None
+
+        for _ in range(3):
+            earlier = together(functools.partial(browser, "bob"))
+            assert len(listed(earlier[0])) == 12
+            start = fork.Barrier(12)
+            def race(number):
+                start.wait()
+                if number == 5:
+                    return call(earlier[5], "POST", "/logout-everywhere")[1]
+                if number % 2:
+                    return call(earlier[number], "POST", "/theme", theme="dark")[1]
+                return browser("bob", f"new {number}")
+            later = together(race)
+            assert not any(map(listed, earlier + later[1::2]))
+            survivors = [f"new {number}" for number in range(0, 12, 2) if listed(later[number])]
+            last = browser("bob", "last")
+            assert listed(last) == sorted(["last", *survivors])
+            call(last, "POST", "/logout-everywhere")
+            assert not any(map(listed, later))
+        assert listed(bystander) == ["other"]
     """,
     "lock": """
         tokens, count = fork.Array("Q", 12), fork.Value("i")
@@ -102,8 +164,14 @@ def degraded(scene: dict[str, Any]) -> Iterator[str]:
         patch.setenv("ANNULET_BIN", binary)
         with local_cluster() as cluster:
             for page in DOCS.glob("recipes/*.md"):
-                command = [binary, *blocks(page, "sh")[0].split()[1:], "--profile", cluster.profile]
-                subprocess.run(command, check=True, timeout=PATIENCE)
+                for line in blocks(page, "sh")[0].splitlines():
+                    words = line.split()[1:]
+                    if words[2] not in GROUPED:
+                        command = [binary, *words, "--profile", cluster.profile]
+                        subprocess.run(command, check=True, timeout=PATIENCE)
+            with cluster.connect(timeout=PATIENCE) as admin:
+                for name, options in GROUPED.items():
+                    admin.create_bucket(name, group_by="/", **options)
             os.kill(cluster.pids[0], signal.SIGKILL)
             yield str(cluster.profile)
 

@@ -109,7 +109,7 @@ class Looked(int):
 
 def test_a_page_is_taken_once_however_threads_take_turns() -> None:
     scan: Any = ScanCalls(None, None, None)
-    page = (Looked(1), ["k"], None)
+    page = (Looked(1), ["k"], None, True)
     takers = [threading.Thread(target=scan._take, args=page) for _ in range(2)]
     for one in takers:
         one.start()

@@ -55,6 +55,9 @@ pub(crate) struct ScanOptions {
     level: Option<String>,
     timeout_ms: Option<f64>,
     prefix: Option<Vec<u8>>,
+    start_after: Option<Vec<u8>>,
+    reverse: bool,
+    limit: Option<i64>,
 }
 
 /// See [`facade::IncrementOptions`].
@@ -115,6 +118,8 @@ pub(crate) struct BucketOptions {
     cache: Option<f64>,
     regions: Option<Vec<String>>,
     if_absent: bool,
+    group_by: Option<String>,
+    group_max_bytes: Option<f64>,
 }
 
 /// See [`facade::BucketChanges`].
@@ -127,6 +132,8 @@ pub(crate) struct BucketChanges {
     max_bytes: Option<f64>,
     evict: Option<bool>,
     regions: Option<Vec<String>>,
+    group_by: Option<String>,
+    group_max_bytes: Option<f64>,
 }
 
 /// See [`facade::BucketMoveOptions`].
@@ -200,6 +207,9 @@ impl ScanOptions {
             level: self.level.as_deref(),
             timeout_ms: self.timeout_ms,
             prefix: self.prefix.take().map(Bytes::from),
+            start_after: self.start_after.take().map(Bytes::from),
+            reverse: self.reverse,
+            limit: self.limit,
         }
     }
 }
@@ -218,6 +228,8 @@ impl From<BucketOptions> for facade::BucketOptions {
             max_bytes: options.max_bytes,
             evict: options.evict,
             regions: options.regions,
+            group_by: options.group_by,
+            group_max_bytes: options.group_max_bytes,
             cache: options.cache,
             if_absent: options.if_absent,
         }
@@ -234,6 +246,8 @@ impl From<BucketChanges> for facade::BucketChanges {
             max_bytes: options.max_bytes,
             evict: options.evict,
             regions: options.regions,
+            group_by: options.group_by,
+            group_max_bytes: options.group_max_bytes,
         }
     }
 }

@@ -101,9 +101,9 @@ pub(crate) struct ScanEntry {
 #[derive(uniffi::Record)]
 pub(crate) struct Page {
     number: u64,
-    /// `None` if the scan has finished.
-    entries: Option<Vec<ScanEntry>>,
+    entries: Vec<ScanEntry>,
     cursor: Option<String>,
+    is_last: bool,
 }
 
 /// See [`facade::BucketPolicy`].
@@ -121,6 +121,8 @@ pub(crate) struct BucketPolicy {
     max_bytes: Option<u64>,
     evict: bool,
     regions: Vec<String>,
+    group_by: Option<String>,
+    group_max_bytes: Option<u64>,
 }
 
 /// See [`facade::BucketMoveStatus`].
@@ -249,18 +251,12 @@ impl From<annulet::ScanEntry> for ScanEntry {
 
 impl From<facade::NumberedPage> for Page {
     fn from(numbered: facade::NumberedPage) -> Self {
-        let number = numbered.number;
-        let Some(page) = numbered.page else {
-            return Self {
-                number,
-                entries: None,
-                cursor: None,
-            };
-        };
+        let page = numbered.page.unwrap_or_default();
         Self {
-            number,
-            entries: Some(page.entries.into_iter().map(Into::into).collect()),
+            number: numbered.number,
+            entries: page.entries.into_iter().map(Into::into).collect(),
             cursor: page.cursor,
+            is_last: numbered.is_last,
         }
     }
 }
@@ -280,6 +276,8 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             max_bytes,
             evict,
             regions,
+            group_by,
+            group_max_bytes,
         } = policy;
         Self {
             name,
@@ -294,6 +292,8 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             max_bytes,
             evict,
             regions,
+            group_by,
+            group_max_bytes,
         }
     }
 }

@@ -11,6 +11,7 @@ use annulet::admin::BucketSpec;
 use annulet::{
     BucketChanges, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level, Merge, Mode, Ttl,
 };
+use annulet_protocol::group::parse_separator;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -22,7 +23,7 @@ pub(crate) use report::usage_json;
 pub(crate) enum BucketCommand {
     /// Create a bucket (requires an admin certificate)
     Create(CreateArgs),
-    /// Change a bucket's default TTL, size limit, grace period, consistency levels or home regions
+    /// Change a bucket's default TTL, size limits, grace period, consistency levels or home regions
     /// (requires an admin certificate)
     Set(SetArgs),
     /// Move a bucket to other regions or another number of replicas, while it is in use (requires
@@ -72,6 +73,14 @@ pub(crate) struct CreateArgs {
     max_bytes: Option<usize>,
     #[command(flatten)]
     eviction: EvictionArgs,
+    /// Store the keys that agree up to this ASCII character together and in order, so that a scan
+    /// of one group reads nothing else. Cannot be changed later. Clients of 0.7.0 cannot use such a
+    /// bucket, and their backups of all buckets fail
+    #[arg(long, value_name = "CHAR", value_parser = parse_separator)]
+    group_by: Option<char>,
+    /// Limit on one copy of each group's keys and values [default: 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = units::size, requires = "group_by")]
+    group_max_bytes: Option<usize>,
     /// Replication factor in each region, 1 to 7; `bucket move` changes it [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
@@ -112,6 +121,9 @@ pub(crate) struct SetArgs {
     max_bytes: Option<MaxBytes>,
     #[command(flatten)]
     eviction: EvictionArgs,
+    /// Limit on one copy of each group's keys and values, in a bucket with key groups
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    group_max_bytes: Option<usize>,
     /// Default TTL for future writes that specify none; `never` means no expiry
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
@@ -133,6 +145,8 @@ pub(crate) struct SetArgs {
     immutable: Vec<String>,
     #[arg(long, hide = true)]
     replicas: Option<String>,
+    #[arg(long, hide = true)]
+    group_by: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -153,13 +167,16 @@ struct MaxBytes(Option<u64>);
 pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit, Failure> {
     if matches!(&command, BucketCommand::Set(args) if !args.immutable.is_empty()) {
         let why = "a bucket's mode, merge and durability cannot be changed";
-        return Err(Failure::usage(why).advise(
-            "create another bucket, and copy the data with `annulet export` and `annulet import`",
-        ));
+        return Err(Failure::usage(why).advise(COPY_ADVICE));
     }
     if matches!(&command, BucketCommand::Set(args) if args.replicas.is_some()) {
         let why = "changing a bucket's replicas moves data, which `bucket set` never does";
         return Err(Failure::usage(why).advise("use `annulet bucket move NAME --replicas N`"));
+    }
+    if matches!(&command, BucketCommand::Set(args) if args.group_by.is_some()) {
+        let why = "a bucket's group separator cannot be changed, because it decides where the keys \
+                   are stored";
+        return Err(Failure::usage(why).advise(COPY_ADVICE));
     }
     let client = connect::client(common).await?;
     let result = match command {
@@ -201,11 +218,19 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
         },
         grace: args.grace,
         regions: args.regions,
+        group_by: args.group_by,
+        group_max_bytes: args.group_max_bytes.map(|bytes| bytes as u64),
         ..BucketSpec::default()
     };
     args.eviction.check(spec.max_bytes.or(spec.cache))?;
     let created = client.create_bucket_with(args.name, &spec).await;
     let bucket = created.map_err(refused)?;
+    if spec.group_by.is_some() && !common.json {
+        output::note(
+            "note: clients of 0.7.0 cannot use this bucket, and their backups of all buckets now \
+             fail: upgrade the applications, gateways and backup jobs",
+        );
+    }
     let view = client.view();
     let mut object = report::settings_json(&bucket, &view);
     object["created"] = true.into();
@@ -221,10 +246,11 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
         max_bytes: args.max_bytes.map(|limit| limit.0),
         evict: args.eviction.choice(),
     };
-    if changes == BucketChanges::default() && args.regions.is_empty() {
+    let group_max_bytes = args.group_max_bytes.map(|bytes| bytes as u64);
+    if changes == BucketChanges::default() && args.regions.is_empty() && group_max_bytes.is_none() {
         return Err(Failure::usage(
-            "nothing to change: specify --ttl, --max-bytes, --evict, --no-evict, --grace, --read, \
-             --write or --regions",
+            "nothing to change: specify --ttl, --max-bytes, --evict, --no-evict, \
+             --group-max-bytes, --grace, --read, --write or --regions",
         ));
     }
     let Some(Bucket { number, .. }) = find(client, &args.name).await? else {
@@ -235,6 +261,7 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
     args.eviction.check(changes.max_bytes.unwrap_or(limit))?;
     let spec = BucketSpec {
         regions: args.regions,
+        group_max_bytes,
         ..(&changes).try_into()?
     };
     let changed = client.set_bucket_with(&args.name, &spec).await;
@@ -325,11 +352,15 @@ fn refused(error: annulet::Error) -> Failure {
     Failure::from(error).advise(advice)
 }
 
+const COPY_ADVICE: &str =
+    "create another bucket, and copy the data with `annulet export` and `annulet import`";
+
 const LIST_HELP: &str = "KEYS and BYTES describe one copy of the keys and values, including values \
     that expired recently. They are estimates while replicas differ or nodes are down, and \
     `unknown` until a node has indexed the bucket.\n\
     If any bucket has a size limit, USED shows BYTES as a share of LIMIT. EVICTIONS and HIT RATIO \
-    apply to evicting buckets, and cover the time since each node started.";
+    apply to evicting buckets, and cover the time since each node started.\n\
+    If any bucket has key groups, GROUPS shows the separator and the limit of each group.";
 
 async fn list(client: &Client, common: &Common) -> Result<Exit, Failure> {
     let (refreshed, status) = tokio::join!(client.buckets(), client.repair_status());

@@ -16,7 +16,8 @@ use std::io::IsTerminal;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct DeletePrefixArgs {
-    /// The bytes that the keys start with; `*` is not a wildcard
+    /// The bytes that the keys start with; `*` is not a wildcard. If they contain the bucket's
+    /// group separator, only that group is read. Otherwise the nodes read all keys of the bucket
     prefix: OsString,
     #[command(flatten)]
     flags: ClearArgs,

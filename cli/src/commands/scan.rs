@@ -1,4 +1,4 @@
-//! `annulet scan`: lists a bucket's entries in hash order.
+//! `annulet scan`: lists a bucket's entries in hash order, or one group's in key order.
 
 use crate::args::{Common, InSession};
 use crate::commands::data::bytes_of;
@@ -19,10 +19,17 @@ pub(crate) struct ScanArgs {
     /// List only the keys, which is much faster when values are large
     #[arg(long)]
     keys: bool,
-    /// List only the keys that start with this; repeat it with --cursor. The nodes still read all
-    /// keys of the bucket
+    /// List only the keys that start with this; repeat it with --cursor. If it contains the
+    /// bucket's group separator, only that group is read, in byte order. Otherwise the nodes read
+    /// all keys of the bucket
     #[arg(long, value_name = "P")]
     prefix: Option<OsString>,
+    /// In a scan of one group, start after this key, which need not exist
+    #[arg(long, value_name = "KEY", requires = "prefix")]
+    start_after: Option<OsString>,
+    /// In a scan of one group, list the keys in descending order; repeat it with --cursor
+    #[arg(long, requires = "prefix")]
+    reverse: bool,
     /// Stop after this many entries and print a cursor to continue from
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -52,6 +59,8 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
     let options = ScanOptions {
         keys_only: args.keys,
         prefix: bytes_of(args.prefix.clone().unwrap_or_default()),
+        start_after: args.start_after.clone().map(bytes_of),
+        reverse: args.reverse,
         cursor: args.cursor.clone(),
         level: reading.level,
         timeout: reading.timeout,
@@ -73,7 +82,9 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
             }
             Ok(None) => break,
             Err(failure) => {
-                return Err(match pages.cursor() {
+                // A cursor that is refused now would be refused later too.
+                let cursor = pages.cursor().filter(|_| failure.exit() != Exit::Usage);
+                return Err(match cursor {
                     Some(cursor) => failure.advise(format!("resume later with --cursor {cursor}")),
                     None => failure,
                 });

@@ -1,4 +1,5 @@
-//! `annulet top`: the busiest buckets and certificates, and the hottest and largest keys.
+//! `annulet top`: the busiest buckets and certificates, the hottest keys, and the largest keys and
+//! groups.
 
 mod load;
 
@@ -49,6 +50,8 @@ pub(crate) struct Sample<'a> {
     hottest: Ranking<'a>,
     largest: Ranking<'a>,
     is_complete: bool,
+    groups: Ranking<'a>,
+    are_groups_sampled: bool,
     /// The addresses of the nodes without a sample.
     pub(crate) errors: Vec<(&'a String, Error)>,
 }
@@ -76,6 +79,8 @@ pub(crate) async fn sample<'a>(
     let mut largest = Ranking::new();
     let mut errors = Vec::new();
     let mut is_complete = true;
+    let mut groups = Ranking::new();
+    let mut are_groups_sampled = false;
     while let Some((at, top)) = samples.next().await {
         let node = nodes[at];
         match top {
@@ -89,6 +94,9 @@ pub(crate) async fn sample<'a>(
                 });
                 rank(&mut largest, limit, |key| key.bytes);
                 is_complete &= top.is_complete;
+                groups.extend(top.groups.into_iter().map(|usage| (usage, node)));
+                rank(&mut groups, limit, |group| group.bytes);
+                are_groups_sampled |= top.are_groups_sampled;
             }
             Err(error) if errors.len() + 1 == nodes.len() => return Err(error),
             Err(error) => errors.push((&node.address, error)),
@@ -101,6 +109,8 @@ pub(crate) async fn sample<'a>(
         hottest,
         largest,
         is_complete,
+        groups,
+        are_groups_sampled,
         errors,
     })
 }
@@ -114,6 +124,8 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
         hottest,
         largest,
         is_complete,
+        groups,
+        are_groups_sampled,
         errors,
     } = sample(client, &nodes, args.duration, args.limit).await?;
     let seconds = args.duration.as_secs_f64();
@@ -126,7 +138,8 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
             "certificates": certificates,
             "hottest": to_json(&view, &hottest, seconds),
             "largest": to_json(&view, &largest, seconds),
-            "complete": is_complete && errors.is_empty(),
+            "groups": groups_to_json(&view, &groups),
+            "complete": is_complete && !are_groups_sampled && errors.is_empty(),
             "failed": failed.collect::<Vec<_>>(),
         }))?;
         return Ok(Exit::Done);
@@ -146,6 +159,7 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
         "Largest keys in a random sample"
     };
     print(title, &view, &largest, seconds)?;
+    print_groups(&view, &groups, are_groups_sampled)?;
     for (node, error) in errors {
         output::note(&format!("no sample from {node}: {}", error.message()));
     }
@@ -191,6 +205,47 @@ fn to_json(view: &View, keys: &Ranking<'_>, seconds: f64) -> Vec<Value> {
         })
     });
     each.collect()
+}
+
+fn groups_to_json(view: &View, groups: &Ranking<'_>) -> Vec<Value> {
+    let each = groups.iter().map(|(usage, node)| {
+        let (group, group_base64) = output::key_json(&usage.key);
+        json!({
+            "bucket": bucket_name(view, usage.bucket),
+            "group": group,
+            "group_base64": group_base64,
+            "bytes": usage.bytes,
+            "max_bytes": view.groups(usage.bucket).map(|groups| groups.max_bytes),
+            "node": node.address,
+        })
+    });
+    each.collect()
+}
+
+/// Prints nothing for a cluster without groups.
+fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool) -> Result<(), Failure> {
+    if groups.is_empty() {
+        return Ok(());
+    }
+    output::line("")?;
+    output::line(if is_sample {
+        "Largest groups in a sample:"
+    } else {
+        "Largest groups:"
+    })?;
+    let heading = ["BUCKET", "GROUP", "SIZE", "LIMIT", "NODE"];
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    rows.extend(groups.iter().map(|(usage, node)| {
+        let limit = view.groups(usage.bucket);
+        vec![
+            bucket_name(view, usage.bucket),
+            output::brief(&usage.key),
+            BinaryBytes(usage.bytes).to_string(),
+            limit.map_or_else(String::new, |one| BinaryBytes(one.max_bytes).to_string()),
+            node.address.clone(),
+        ]
+    }));
+    output::table(&rows)
 }
 
 fn print(title: &str, view: &View, keys: &Ranking<'_>, seconds: f64) -> Result<(), Failure> {

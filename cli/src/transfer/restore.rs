@@ -79,9 +79,9 @@ const HELP: &str = "\
 The backup is verified before anything is written. Missing buckets are created with their saved \
 policies, and a bucket that holds data is refused without --overwrite. Values keep their expiry \
 times and get new versions. A restore requires an admin certificate.
-A quota is suspended while the restore runs.
+A quota and a group limit are suspended while the restore runs.
 With --key or --prefix, it brings back deleted keys in a bucket that is in use, and leaves the \
-existing keys, the policy and the quota alone.
+existing keys, the policy and the limits alone.
 If a restore is interrupted, run the same command within six hours to resume it.
 To split a restore, run it once with --prepare, then with each --shard, and last with neither.";
 
@@ -211,7 +211,7 @@ impl Restore<'_> {
         is_resumed
     }
 
-    /// Creates and claims the buckets, and suspends their quotas.
+    /// Creates and claims the buckets, and suspends their limits.
     async fn prepare(
         &self,
         targets: &mut [Target<'_>],
@@ -232,11 +232,12 @@ impl Restore<'_> {
             if !self.args.keys.is_partial() {
                 (self.suspended.add(client, target, number, journal)).await?;
             }
-            if let Some(bytes) = target.suspended_quota.filter(|_| !self.json) {
+            for (limit, bytes) in target.suspended.iter().filter(|_| !self.json) {
                 output::note(&format!(
-                    "note: the quota of bucket {} ({}) is suspended during the restore",
+                    "note: the {} of bucket {} ({}) is suspended during the restore",
+                    limit.name(),
                     target.policy.shown_name(),
-                    BinaryBytes(bytes)
+                    BinaryBytes(*bytes)
                 ));
             }
         }

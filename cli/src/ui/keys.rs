@@ -24,11 +24,14 @@ impl Keys {
     }
 
     pub(super) async fn list(&self, query: Option<&str>) -> Result<Value, Refusal> {
-        let query = Query::parse(query, &["bucket", "prefix", "cursor"])?;
+        let allowed = ["bucket", "prefix", "start_after", "reverse", "cursor"];
+        let query = Query::parse(query, &allowed)?;
         let options = ScanOptions {
             keys_only: true,
             page_entries: PAGE_KEYS,
             prefix: Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default()),
+            start_after: query.bytes("start_after").map(Bytes::copy_from_slice),
+            reverse: query.parsed("reverse", str::parse)?.unwrap_or(false),
             cursor: query.parsed("cursor", str::parse::<String>)?,
             ..ScanOptions::default()
         };

@@ -5,6 +5,7 @@ mod bulk;
 mod damage;
 mod differential;
 mod encryption;
+mod groups;
 mod prune;
 mod regions;
 mod resume;

@@ -382,27 +382,13 @@ fn cluster_bucket_and_bench_commands_report_their_results() {
 
 /// Creates, uses, changes and deletes buckets, and recreates one under the same name.
 fn buckets_change(dev: &Dev) {
+    let before = dev.run(&["cluster", "status", "--json"]).expect(0).object();
     let create = "bucket create carts --mode lww --replicas 2 --ttl 1h --read one --json";
     let create: Vec<&str> = create.split_whitespace().collect();
     let made = dev.run(&create).expect(0).object();
-    let expected = [
-        "name",
-        "number",
-        "mode",
-        "replicas",
-        "regions",
-        "read_level",
-        "write_level",
-        "durability",
-        "ttl_ms",
-        "grace_ms",
-        "merge",
-        "max_bytes",
-        "evict",
-        "moving",
-        "created",
-    ];
-    assert_eq!(fields(&made), expected);
+    let expected = "name number mode replicas regions read_level write_level durability ttl_ms \
+                    grace_ms merge max_bytes evict group_by group_max_bytes moving created";
+    assert_eq!(fields(&made).join(" "), expected);
     assert_eq!(
         (&made["number"], &made["ttl_ms"]),
         (&json!(2), &json!(3_600_000))
@@ -451,7 +437,7 @@ fn buckets_change(dev: &Dev) {
     assert_eq!(made["number"], json!(4), "expected a new bucket");
     dev.run(&["get", "k", "--bucket", "carts"]).expect(1);
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-    assert_eq!(status["epoch"], json!(8));
+    assert_eq!(status["epoch"], before["epoch"].as_u64().unwrap() + 6);
     assert_eq!(status["keepers"].as_array().map(Vec::len), Some(3));
 }
 

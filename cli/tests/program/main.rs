@@ -8,6 +8,7 @@ mod cluster;
 mod consistency;
 mod gateway;
 mod generate;
+mod groups;
 mod init;
 mod members;
 mod misreadings;

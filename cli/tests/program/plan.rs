@@ -225,6 +225,8 @@ fn longer_preference_lists_allow_a_higher_replication_factor() {
 #[test]
 fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
     let dev = Dev::start();
+    let epoch = || dev.run(&["cluster", "status", "--json"]).expect(0).object()["epoch"].clone();
+    let before = epoch();
     let long = "z".repeat(300);
     let zone = format!("{}={long}", dev.servers[0].1);
     let args = [
@@ -244,8 +246,7 @@ fn apply_stops_at_a_refused_change_and_lists_the_untried_ones() {
         refused.stderr.contains("run the same command again"),
         "{refused:?}"
     );
-    let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-    assert_eq!(status["epoch"], json!(2), "only the feature level rose");
+    assert_eq!(epoch(), before);
 }
 
 #[test]

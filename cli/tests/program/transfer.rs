@@ -356,7 +356,7 @@ fn assert_same(got: &Records, expected: &Records) {
 /// Starts the CLI and kills it as soon as the state file's field at the path `progress` is neither
 /// null nor zero. Starts over if the command finishes first.
 #[track_caller]
-fn killed_half_way(place: &Place, args: &[&str], progress: &[&str]) {
+pub(crate) fn killed_half_way(place: &Place, args: &[&str], progress: &[&str]) {
     let state = place.path("state");
     for _ in 0..5 {
         let mut command = place.command(args);

@@ -26,6 +26,7 @@ fn the_dashboard_shows_a_cluster_to_a_browser_that_signed_in() {
     let ui = Ui::sign_in(&dev);
     requests_need_the_session_and_a_local_host(&ui);
     keys_are_listed_and_values_cut(&ui, &dev);
+    a_group_is_listed_in_order(&ui, &dev);
     the_status_follows_the_nodes(&ui, &dev);
     ui.server.running.signal("INT");
     assert_eq!(ui.server.running.ended(), 0);
@@ -130,6 +131,21 @@ fn keys_are_listed_and_values_cut(ui: &Ui, dev: &Dev) {
     ] {
         ui.call(&format!("GET /api/{request}")).expect(status);
     }
+}
+
+fn a_group_is_listed_in_order(ui: &Ui, dev: &Dev) {
+    for command in [
+        "bucket create chats --mode lww --group-by /",
+        "mput --bucket chats --timeout=30s a/1=v a/2=v a/3=v b/1=v",
+    ] {
+        dev.run(&command.split(' ').collect::<Vec<_>>()).expect(0);
+    }
+    ui.wait_for("/api/buckets", |buckets| buckets[1]["group_by"] == "/");
+    let list = "GET /api/keys?bucket=chats&reverse=true";
+    let page = ui.call(&format!("{list}&prefix=a/&start_after=a/3"));
+    let expected = ["a/2", "a/1"].map(|key| BASE64.encode(key));
+    assert_eq!(page.expect(200).json()["keys"], json!(expected));
+    ui.call(list).expect(400);
 }
 
 fn the_status_follows_the_nodes(ui: &Ui, dev: &Dev) {

@@ -12,6 +12,7 @@ use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
 use annulet_protocol::codec;
+use annulet_protocol::features::GROUPS;
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{BucketReply, BucketRequest, DeleteBucket, number_of};
 use annulet_protocol::siblings::merges::Merge;
@@ -245,6 +246,7 @@ impl Client {
             name: name.clone(),
             number: None,
         });
+        self.check_groups(spec).await?;
         let made = self.change(create).await;
         let is_conflict = |error: &Error| error.kind() == ErrorKind::Conflict;
         if made.as_ref().err().is_none_or(is_conflict) {
@@ -254,13 +256,40 @@ impl Client {
             && made.as_ref().is_err_and(is_conflict)
             && let Ok(existing) = self.existing(&name).await
         {
-            if existing.mode == spec.mode.unwrap_or(Mode::Lww) {
-                return Ok(existing);
-            }
-            let advice = format!("its mode is {}, which cannot change", existing.mode);
+            let separator = self.view().groups(existing.number).map(|one| one.separator);
+            let advice = match separator {
+                _ if existing.mode != spec.mode.unwrap_or(Mode::Lww) => {
+                    format!("its mode is {}, which cannot change", existing.mode)
+                }
+                _ if separator == spec.group_by => return Ok(existing),
+                Some(other) => format!("it groups its keys by {other:?}, which cannot change"),
+                None => "it has no group separator, which cannot change".into(),
+            };
             return made.map_err(|error| error.with_advice(&advice));
         }
         made
+    }
+
+    /// Refuses group settings while a node may be too old, because it would ignore them.
+    async fn check_groups(&self, spec: &BucketSpec) -> Result<()> {
+        let has_groups = spec.group_by.is_some() || spec.group_max_bytes.is_some();
+        if !has_groups || self.view().feature_level() >= GROUPS {
+            return Ok(());
+        }
+        let status = self.feature_status().await;
+        if status.level >= GROUPS {
+            return Ok(());
+        }
+        let holdouts: Vec<_> = status.holdouts.iter().map(ToString::to_string).collect();
+        let remedy = match &holdouts[..] {
+            [] => "it is about to rise, so try again".into(),
+            _ => format!("upgrade or start these nodes: {}", holdouts.join(", ")),
+        };
+        let why = format!(
+            "key groups require feature level {GROUPS}, but the cluster is at level {}; {remedy}",
+            status.level
+        );
+        Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied))
     }
 
     /// [`Client::set_bucket_with`] for the settings in [`BucketChanges`].
@@ -332,6 +361,7 @@ impl Client {
             number: Some(bucket.number),
             settings: spec.for_existing(&bucket)?,
         });
+        self.check_groups(spec).await?;
         self.change(set).await
     }
 

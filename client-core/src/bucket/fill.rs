@@ -257,7 +257,13 @@ impl Fill {
             return false;
         };
         let Bucket { client, name, .. } = &self.bucket;
-        let name = format!("fill/{name}/{:016x}", client.view().hash(0, &self.key).0);
+        let view = client.view();
+        let hash = view.hash(0, &self.key).0;
+        // With the hash last, the separator `/` would put all locks into one group.
+        let name = match view.bucket_named(locks) {
+            Some(one) if view.groups(one.number).is_some() => format!("{hash:016x}/fill/{name}"),
+            Some(_) | None => format!("fill/{name}/{hash:016x}"),
+        };
         let timeout = Some(LOCK_POLL);
         let locks = client.bucket(locks);
         match locks

@@ -12,7 +12,7 @@ use annulet_coordinator::strong::increment::{Count, Increment, take_members};
 use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -159,7 +159,7 @@ impl Bucket {
 
 /// A key's hash, the key and a timeout. Only increments with the same timeout are combined, so
 /// that none waits past its deadline.
-type QueueId = (KeyHash, Bytes, u64);
+type QueueId = (KeyId, Bytes, u64);
 
 /// The increments that wait for the next operation on their key. Each queue has one task.
 #[derive(Debug, Default)]
@@ -181,7 +181,7 @@ impl IncrementQueues {
 
 fn enqueue(client: &Client, member: Member) {
     let start = &member.start;
-    let id = (start.hash, start.key.clone(), start.timeout_ms);
+    let id = (start.key_id, start.key.clone(), start.timeout_ms);
     match client.increments().lock().entry(id.clone()) {
         Entry::Occupied(queue) => return queue.into_mut().push_back(member),
         Entry::Vacant(queue) => queue.insert(VecDeque::from([member])),
@@ -204,8 +204,8 @@ impl Worker {
     async fn run(mut self) {
         // If the operation ahead has failed, its error explains the wait.
         let mut ahead: Option<Error> = None;
-        while let Some((hash, left)) = self.oldest() {
-            let turn = self.client.shared().writes.wait(hash, left).await;
+        while let Some((key_id, left)) = self.oldest() {
+            let turn = self.client.shared().writes.wait(key_id, left).await;
             let (late, members) = self.take();
             let error = ahead.take().unwrap_or_else(key_lock::timed_out);
             fail(late, &error.with_outcome(Outcome::NotApplied));
@@ -216,14 +216,14 @@ impl Worker {
     }
 
     /// The key, and how long its oldest member can wait. Removes the queue if it is empty.
-    fn oldest(&mut self) -> Option<(KeyHash, Duration)> {
+    fn oldest(&mut self) -> Option<(KeyId, Duration)> {
         let mut queues = self.client.increments().lock();
         let Some(Member { start, .. }) = queues.get(self.id.as_ref()?)?.front() else {
             queues.remove(&self.id.take()?);
             return None;
         };
         let left_ms = start.budget_ms(self.client.shared().clock.mono_ms());
-        Some((start.hash, Duration::from_millis(left_ms.into()) / 2))
+        Some((start.key_id, Duration::from_millis(left_ms.into()) / 2))
     }
 
     fn take(&self) -> (Vec<Member>, Vec<Member>) {

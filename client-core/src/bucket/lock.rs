@@ -99,7 +99,7 @@ impl Bucket {
         let deadline_ms = self.lease_ms().saturating_add(wait_ms);
         self.client.shared().check_open().map_err(refused)?;
         let start = self.begin_strong(&key, None, "`lock`").await?;
-        let slot = (start.hash, key.clone());
+        let slot = (start.key_id, key.clone());
         let position = self.leases().join(slot, self.client.shared().clock)?;
         let claim = Claim {
             bucket: self.clone(),

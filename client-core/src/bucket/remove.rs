@@ -98,7 +98,8 @@ impl Bucket {
     /// deletes expired values, which the nodes may still store.
     ///
     /// **This is not atomic.** It scans the bucket and deletes page by page, so keys written
-    /// meanwhile may survive. The servers read all keys of the bucket.
+    /// meanwhile may survive. The servers read all keys of the bucket, unless the prefix contains
+    /// its [group separator](crate::admin::BucketSpec::group_by).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

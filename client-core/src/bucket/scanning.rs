@@ -8,8 +8,9 @@ use crate::net::host::Host;
 use crate::options::ReadOptions;
 use crate::scan::{Scan, ScanEntry, ScanOptions};
 use crate::statistics::add;
+use annulet_coordinator::client::OpContext;
 use annulet_coordinator::scan::part::Part;
-use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation, position};
+use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation, Selection, position};
 use annulet_coordinator::session::of_majority;
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::Mode;
@@ -39,16 +40,16 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if the page size is out of range, the prefix is too long, or the cursor is
-    /// invalid.
+    /// `InvalidInput` if the page size is out of range, the prefix or `start_after` is too long, or
+    /// the cursor is invalid.
     pub fn scan(&self, options: ScanOptions) -> Result<Scan> {
         Scan::new(self.clone(), options)
     }
 
-    /// Scans one token range, from a cursor. `part` is the cursor and the key prefix.
+    /// Scans one token range, from a cursor. `part` is the cursor and the selected keys.
     pub(crate) async fn scan_part(
         &self,
-        part: (Bytes, Bytes),
+        part: (Bytes, Selection),
         limits: PageLimits,
         options: &ReadOptions,
     ) -> Result<ScanDone> {
@@ -65,11 +66,37 @@ impl Bucket {
 
     async fn try_scan_part(
         &self,
-        part: (Bytes, Bytes),
+        part: (Bytes, Selection),
         limits: PageLimits,
         options: &ReadOptions,
     ) -> Result<ScanDone> {
-        let (after, prefix) = part;
+        let (after, selection) = part;
+        let shared = self.client.shared();
+        loop {
+            let start = self.begin_part(&after, &selection, options).await?;
+            let (hasher, deadline_ms) = (start.hasher(), start.deadline_ms);
+            let span =
+                tracing::debug_span!("annulet.scan", bucket = %self.name, level = %start.level);
+            let operation = ScanOperation::new(start, after.clone(), &selection, limits)?;
+            let Some(session) = &self.session else {
+                return run(span, shared, operation, deadline_ms).await;
+            };
+            let search = operation.search(&session.lock());
+            let Some(search) = search else {
+                let operation = operation.in_session(&session.lock())?;
+                return run(span, shared, operation, deadline_ms).await;
+            };
+            let found = Box::pin(run(span, shared, search, deadline_ms)).await?;
+            session.lock().handle_search(hasher, found);
+        }
+    }
+
+    async fn begin_part(
+        &self,
+        after: &[u8],
+        selection: &Selection,
+        options: &ReadOptions,
+    ) -> Result<OpContext> {
         let shared = self.client.shared();
         shared.check_open()?;
         let level = options.level.or(shared.config.level);
@@ -77,7 +104,8 @@ impl Bucket {
         let start = self
             .begin(timeout_ms, |core, now| {
                 let mut start = core.begin_scan(now, &self.name, level, timeout_ms)?;
-                start.hash = position(&after);
+                let group = start.hasher().group(&selection.prefix);
+                start.hash = group.unwrap_or_else(|| position(after));
                 self.admit_call(&mut start, Side::Read.into())?;
                 Ok(start)
             })
@@ -85,14 +113,7 @@ impl Bucket {
         if start.bucket().mode == Mode::Strong {
             refuse_read_level(options)?;
         }
-        let deadline_ms = start.deadline_ms;
-        let span = tracing::debug_span!("annulet.scan", bucket = %self.name, level = %start.level);
-        let operation = ScanOperation::new(start, after, limits)?.with_prefix(prefix);
-        let operation = match &self.session {
-            Some(session) => operation.in_session(&session.lock())?,
-            None => operation,
-        };
-        run(span, shared, operation, deadline_ms).await
+        Ok(start)
     }
 
     /// Reads a key that a scan has found, if it still has a value.
@@ -135,15 +156,9 @@ impl Bucket {
         self.counted_read(read.await)
     }
 
-    /// Builds the part after a cursor from a page and the keys that the session has seen.
-    pub(crate) fn part(
-        &self,
-        after: Bytes,
-        done: ScanDone,
-        now_ms: u64,
-        options: &ScanOptions,
-    ) -> Part {
-        let part = Part::new(&self.view(), after, done, now_ms, options.keys_only);
+    /// Builds a part from a page and the keys that the session has seen.
+    pub(crate) fn part(&self, done: ScanDone, now_ms: u64, options: &ScanOptions) -> Part {
+        let part = Part::new(&self.view(), done, now_ms, options.keys_only);
         let mut part = part.with_prefix(options.prefix.clone());
         match self.session {
             Some(_) => self.apply_session(&mut part),

@@ -288,7 +288,7 @@ impl Bucket {
     /// session has evicted.
     pub(super) fn may_be_stale(&self, start: &OpContext) -> bool {
         let session = self.session.as_ref();
-        session.is_none_or(|session| session.may_be_stale(start.hash))
+        session.is_none_or(|session| session.may_be_stale(start.key_id))
     }
 
     pub(super) async fn write_strong(
@@ -351,7 +351,7 @@ impl Bucket {
         let shared = self.client.shared();
         let left_ms = start.budget_ms(shared.clock.mono_ms());
         let left = Duration::from_millis(left_ms.into());
-        shared.writes.wait(start.hash, left).await
+        shared.writes.wait(start.key_id, left).await
     }
 
     pub(super) async fn run_strong(&self, start: OpContext, task: Task) -> Result<StrongDone> {

@@ -5,7 +5,7 @@ use crate::testing::Silent;
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::testing::{BUCKET, KEY, Rig, core};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::message::{Absent, Answer};
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{SESSION_KEYS_MAX, Seen, Token};
@@ -15,9 +15,10 @@ use annulet_protocol::view::View;
 const SHORT: Duration = Duration::from_millis(50);
 
 /// A session token's entry for one key.
-fn seen(hash: KeyHash, known: Known) -> Seen {
+fn seen(key_id: KeyId, known: Known) -> Seen {
     Seen {
-        hash,
+        id: key_id,
+        group: None,
         bucket: None,
         known,
     }
@@ -46,7 +47,7 @@ async fn write_in_a_resumed_session_is_timestamped_after_its_versions() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let ahead = Stamp::at(shared.clock.now().wall_ms + 60_000);
-    let session = resumed_session(&silent, vec![seen(silent.hash(), version(ahead))]);
+    let session = resumed_session(&silent, vec![seen(silent.key_id(), version(ahead))]);
     let options = WriteOptions {
         timeout: Some(SHORT),
         ..WriteOptions::default()
@@ -54,7 +55,7 @@ async fn write_in_a_resumed_session_is_timestamped_after_its_versions() {
     let put = session.bucket("b").put_with(KEY, "new", &options).await;
     assert!(put.is_err(), "no node responds");
     let now = shared.clock.now();
-    let next = shared.core().next_stamp(silent.hash(), now);
+    let next = shared.core().next_stamp(silent.key_id(), now);
     assert!(
         next > ahead.next(),
         "the put was not timestamped after the session's version: {next:?}"
@@ -66,16 +67,16 @@ async fn resuming_a_session_advances_the_clock() {
     let silent = Silent::new().await;
     let shared = silent.client.shared();
     let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
-    resumed_session(&silent, vec![seen(silent.hash(), version(ahead))]);
+    resumed_session(&silent, vec![seen(silent.key_id(), version(ahead))]);
     let now = shared.clock.now();
-    assert!(shared.core().next_stamp(KeyHash(1), now) > ahead);
+    assert!(shared.core().next_stamp(KeyId(1), now) > ahead);
 }
 
 /// A touch at level `one` that has not started yet.
 async fn touching(silent: &Silent, bucket: &Bucket) -> (TouchOperation, OpContext, OpContext) {
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), None);
     let start = bucket.begin_call(Side::Write, call).await.expect("sound");
-    assert_eq!(start.hash, silent.hash());
+    assert_eq!(start.key_id, silent.key_id());
     let (touch, reading) = bucket.touching(&start, None).expect("a valid touch");
     (touch, reading, start)
 }
@@ -83,7 +84,7 @@ async fn touching(silent: &Silent, bucket: &Bucket) -> (TouchOperation, OpContex
 #[tokio::test]
 async fn session_touch_asks_more_replicas_if_the_first_is_stale() {
     let silent = Silent::new().await;
-    let session = resumed_session(&silent, vec![seen(silent.hash(), version(Stamp(5)))]);
+    let session = resumed_session(&silent, vec![seen(silent.key_id(), version(Stamp(5)))]);
     let (touch, ..) = touching(&silent, &session.bucket("b")).await;
     let mut rig = Rig::new(core(), touch);
     let asked = rig.sent[0].node.0;
@@ -116,7 +117,7 @@ async fn session_records_the_version_that_a_touch_found() {
         bucket.record_touched(&reading, &start, &done);
         let noted = noted.map(|stamp| version(Stamp(stamp)));
         let state = bucket.session.as_ref().expect("its session");
-        assert_eq!(state.seen(silent.hash()), noted);
+        assert_eq!(state.seen(silent.key_id()), noted);
     }
 }
 
@@ -139,7 +140,7 @@ fn overflowed(silent: &Silent, known: Known) -> crate::session::Session {
     let token = Token {
         cluster: silent.client.view().cluster,
         overflowed: true,
-        entries: vec![seen(KeyHash(1), known)],
+        entries: vec![seen(KeyId(1), known)],
         ..Token::default()
     };
     let session = silent.client.session_from(&token.encode());
@@ -161,7 +162,7 @@ async fn overflowed_session_reads_untracked_keys_at_quorum() {
         let mut start = start.expect("sound");
         let (forgotten, floor) = bucket.with_floor(start.clone());
         assert_eq!((forgotten.level, floor), (Level::Quorum, None), "{mode}");
-        start.hash = KeyHash(1);
+        start.key_id = KeyId(1);
         let (remembered, floor) = bucket.with_floor(start);
         assert_eq!(remembered.level, Level::One, "{mode}");
         assert_eq!(floor, Some(version(Stamp(5))), "{mode}");
@@ -182,7 +183,7 @@ async fn overflowed_session_disallows_stale_reads_of_untracked_keys() {
         let start = bucket.begin_read(Bytes::from_static(KEY), &any).await;
         let mut start = start.expect("sound");
         assert_eq!(bucket.may_be_stale(&start), stale);
-        start.hash = KeyHash(1);
+        start.key_id = KeyId(1);
         assert!(
             bucket.may_be_stale(&start),
             "a tracked key allows stale reads"
@@ -222,7 +223,7 @@ async fn session_over_its_key_limit_settles_keys_in_the_background() {
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), None);
     let mut start = bucket.begin_call(Side::Write, call).await.expect("sound");
     for key in 0..=SESSION_KEYS_MAX as u64 {
-        start.hash = KeyHash(key);
+        start.key_id = KeyId(key);
         bucket.record(&start, By::Write, || version(Stamp(1)));
     }
     let state = bucket.session.as_ref().expect("its session");
@@ -230,7 +231,7 @@ async fn session_over_its_key_limit_settles_keys_in_the_background() {
     assert!(!again, "settling should already be in progress");
     tokio::time::sleep(SHORT).await;
     let next = state.lock().crowded().expect("no key was settled");
-    assert_ne!(next.hash, KeyHash(0), "the oldest key should be in flight");
+    assert_ne!(next.key_id, KeyId(0), "the oldest key should be in flight");
 }
 
 #[tokio::test]
@@ -243,14 +244,18 @@ async fn full_session_frees_an_entry_although_one_key_is_unavailable() {
         // No replica answers for the first key. The second needs none: its bucket was deleted.
         let number = BUCKET + u32::from(key == 1);
         let mut memory = state.lock();
-        memory.observe(KeyHash(key), version(Stamp(1)), false);
-        memory.place(KeyHash(key), number, key.to_string().as_bytes());
+        memory.observe(KeyId(key), version(Stamp(1)), false);
+        memory.place(
+            KeyId(key),
+            annulet_coordinator::testing::view(1).hasher(number),
+            key.to_string().as_bytes(),
+        );
     }
     let timeout = Some(Duration::from_secs(1));
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), timeout);
     let begun = bucket.begin_call(Side::Write, call).await.map(drop);
     assert_eq!(begun, Ok(()));
-    assert_eq!(state.seen(KeyHash(1)), None);
+    assert_eq!(state.seen(KeyId(1)), None);
 }
 
 #[tokio::test]

@@ -130,7 +130,7 @@ impl Bucket {
         let done = run(span, shared, operation, deadline_ms).await?;
         self.record_touched(&reading, &start, &done);
         if let Some(touch) = done.touched.zip(before) {
-            self.remember_touch(start.hash, touch);
+            self.remember_touch(start.key_id, touch);
         }
         let TouchDone {
             touched,

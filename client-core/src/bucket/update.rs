@@ -6,7 +6,7 @@ use crate::driver::key_lock::{KeyLock, Lent};
 use crate::options::{Entry, ReadOptions, Ttl, WriteOptions, Written};
 use annulet_coordinator::strong::update::{Step, Update as Loop};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::register::Condition;
 use bytes::Bytes;
 use std::time::Duration;
@@ -131,7 +131,7 @@ impl Bucket {
                 ..self.uncached()
             },
             key,
-            hash: start.hash,
+            key_id: start.key_id,
             options: options.clone(),
             state: Loop::new(start.deadline_ms),
             is_read: false,
@@ -170,7 +170,7 @@ impl Bucket {
 pub struct Update {
     bucket: Bucket,
     key: Bytes,
-    hash: KeyHash,
+    key_id: KeyId,
     options: WriteOptions,
     state: Loop,
     /// The value has been read since the last commit.
@@ -336,7 +336,7 @@ impl Update {
             return Ok(turn);
         }
         let updates = &self.bucket.client.shared().updates;
-        let turn = updates.wait(self.hash, self.left()?).await;
+        let turn = updates.wait(self.key_id, self.left()?).await;
         turn.map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 

@@ -11,7 +11,7 @@
 pub(crate) mod leases;
 
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +31,7 @@ const LOAN_MAX: Duration = Duration::from_millis(20);
 /// The lock queues of the keys in use. Keys with the same hash share a queue, which is harmless.
 #[derive(Debug, Default)]
 pub(crate) struct KeyLocks {
-    queues: Mutex<HashMap<KeyHash, QueueEntry>>,
+    queues: Mutex<HashMap<KeyId, QueueEntry>>,
     /// The calls that wait for or hold a distributed lock, before they queue here to write.
     pub(crate) leases: leases::Leases,
 }
@@ -56,7 +56,7 @@ struct Queue {
 #[derive(Debug)]
 pub(crate) struct KeyLock {
     turns: Arc<KeyLocks>,
-    hash: KeyHash,
+    key_id: KeyId,
     queue: Arc<Queue>,
     /// `None` while waiting.
     held: Option<OwnedSemaphorePermit>,
@@ -72,14 +72,14 @@ impl KeyLocks {
     ///
     /// # Errors
     /// `Timeout`, without an outcome, because the caller may be resolving another write.
-    pub(crate) async fn wait(self: &Arc<Self>, hash: KeyHash, left: Duration) -> Result<KeyLock> {
-        let turn = tokio::time::timeout(left * 3 / 4, self.next(hash)).await;
+    pub(crate) async fn wait(self: &Arc<Self>, key_id: KeyId, left: Duration) -> Result<KeyLock> {
+        let turn = tokio::time::timeout(left * 3 / 4, self.next(key_id)).await;
         turn.map_err(|_| timed_out())
     }
 
-    async fn next(self: &Arc<Self>, hash: KeyHash) -> KeyLock {
+    async fn next(self: &Arc<Self>, key_id: KeyId) -> KeyLock {
         loop {
-            let mut turn = self.queue_up(hash);
+            let mut turn = self.queue_up(key_id);
             turn.held = turn.queue.next().await;
             if turn.held.is_some() {
                 return turn;
@@ -87,23 +87,23 @@ impl KeyLocks {
         }
     }
 
-    fn queue_up(self: &Arc<Self>, hash: KeyHash) -> KeyLock {
+    fn queue_up(self: &Arc<Self>, key_id: KeyId) -> KeyLock {
         let mut queues = self.queues();
-        let wanted = queues.entry(hash).or_default();
+        let wanted = queues.entry(key_id).or_default();
         if wanted.queue.turn.is_closed() {
             *wanted = QueueEntry::default();
         }
         wanted.by += 1;
         KeyLock {
             turns: Arc::clone(self),
-            hash,
+            key_id,
             queue: Arc::clone(&wanted.queue),
             held: None,
         }
     }
 
     /// A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
-    fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, QueueEntry>> {
+    fn queues(&self) -> MutexGuard<'_, HashMap<KeyId, QueueEntry>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -175,7 +175,7 @@ impl Drop for KeyLock {
             self.queue.ended.fetch_add(1, Ordering::Relaxed);
         }
         let mut queues = self.turns.queues();
-        if let Entry::Occupied(mut entry) = queues.entry(self.hash)
+        if let Entry::Occupied(mut entry) = queues.entry(self.key_id)
             && Arc::ptr_eq(&entry.get().queue, &self.queue)
         {
             entry.get_mut().by -= 1;
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
     use tokio::task::JoinSet;
 
-    const KEY: KeyHash = KeyHash(7);
+    const KEY: KeyId = KeyId(7);
 
     #[tokio::test]
     async fn waiters_acquire_the_lock_in_arrival_order() {
@@ -232,7 +232,7 @@ mod tests {
     async fn keys_lock_independently_and_cancelled_waiters_leave_no_state() {
         let turns = Arc::new(KeyLocks::default());
         let one = turns.next(KEY).await;
-        let other = turns.next(KeyHash(8)).await;
+        let other = turns.next(KeyId(8)).await;
         let waiting = tokio::spawn({
             let turns = Arc::clone(&turns);
             async move { drop(turns.next(KEY).await) }

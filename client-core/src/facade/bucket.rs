@@ -421,7 +421,9 @@ impl Bucket {
     /// As the linked method.
     pub fn scan(&self, options: ScanOptions<'_>) -> Result<Scan> {
         let bucket = self.owned.get()?;
-        Ok(Scan::new(bucket.scan(options.read()?)?))
+        let options = options.read()?;
+        let limit = options.limit;
+        Ok(Scan::new(bucket.scan(options)?, limit))
     }
 
     /// See [`crate::Bucket::cached`]. [`Get::hit`] reads the cache without the runtime.

@@ -18,6 +18,7 @@
 //! - [`Get`], [`Put`]: [`begin`] with automatic batching
 //! - [`Completions`]: passes many results to a binding's thread with one wake-up
 //! - [`RawEntry`]: a multi-get result, for a binding that builds its own entry type
+//! - [`check_prefix`]: whether a bucket's key groups suit a framework adapter
 //! - [`VALUE_BYTES_MAX`]: no cluster accepts a larger value, so a binding need not copy one
 //! - errors: [`crate::Error`], whose kind, message, outcome and op id are already plain
 
@@ -32,6 +33,7 @@ mod log;
 mod merges;
 mod options;
 mod origin;
+pub(crate) mod prefix;
 mod process;
 mod runtime;
 mod steps;
@@ -56,6 +58,7 @@ pub use options::{
     IncrementOptions, LockOptions, ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
 };
 pub use origin::Origin;
+pub use prefix::{check_prefix, find_bucket};
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};

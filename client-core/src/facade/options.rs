@@ -9,6 +9,7 @@ use crate::scan;
 use annulet_coordinator::OpId;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::group::parse_separator;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -106,6 +107,12 @@ pub struct ScanOptions<'a> {
     pub timeout_ms: Option<f64>,
     /// See [`crate::ScanOptions::prefix`].
     pub prefix: Option<Bytes>,
+    /// See [`crate::ScanOptions::start_after`].
+    pub start_after: Option<Bytes>,
+    /// See [`crate::ScanOptions::reverse`].
+    pub reverse: bool,
+    /// See [`crate::ScanOptions::limit`]; at least 1.
+    pub limit: Option<i64>,
 }
 
 /// Options of an increment, see [`crate::IncrementOptions`].
@@ -172,6 +179,10 @@ pub struct BucketOptions {
     pub regions: Option<Vec<String>>,
     /// See [`BucketSpec::if_absent`].
     pub if_absent: bool,
+    /// See [`BucketSpec::group_by`].
+    pub group_by: Option<String>,
+    /// See [`BucketSpec::group_max_bytes`].
+    pub group_max_bytes: Option<f64>,
 }
 
 /// Changes to a bucket's policy, see [`crate::BucketChanges`].
@@ -191,6 +202,10 @@ pub struct BucketChanges {
     pub evict: Option<bool>,
     /// See [`crate::Client::set_bucket_regions`].
     pub regions: Option<Vec<String>>,
+    /// The separator that the bucket must already have, see [`BucketSpec::group_by`].
+    pub group_by: Option<String>,
+    /// See [`BucketSpec::group_max_bytes`].
+    pub group_max_bytes: Option<f64>,
 }
 
 /// Where to move a bucket, see [`BucketMoveSpec`].
@@ -229,6 +244,10 @@ pub struct BucketPolicy {
     pub evict: bool,
     /// The home regions. Empty if the bucket is stored in every region.
     pub regions: Vec<String>,
+    /// The separator of the bucket's key groups, if it has any.
+    pub group_by: Option<String>,
+    /// The limit of each group in bytes, if the bucket has groups.
+    pub group_max_bytes: Option<u64>,
 }
 
 impl ReadOptions<'_> {
@@ -281,6 +300,12 @@ impl ScanOptions<'_> {
             level: parsed(self.level)?,
             timeout: timeout(self.timeout_ms)?,
             prefix: self.prefix.unwrap_or_default(),
+            start_after: self.start_after,
+            reverse: self.reverse,
+            limit: self
+                .limit
+                .map(|limit| whole("limit", limit, 1))
+                .transpose()?,
         })
     }
 }
@@ -348,6 +373,8 @@ impl BucketOptions {
             if_absent: self.if_absent,
             no_ttl: false,
             no_size_limit: false,
+            group_by: separator(self.group_by.as_deref())?,
+            group_max_bytes: group_limit(self.group_max_bytes)?,
         })
     }
 }
@@ -367,6 +394,8 @@ impl BucketChanges {
         };
         Ok(BucketSpec {
             regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
+            group_by: separator(self.group_by.as_deref())?,
+            group_max_bytes: group_limit(self.group_max_bytes)?,
             ..(&changes).try_into()?
         })
     }
@@ -389,11 +418,14 @@ impl BucketMoveOptions {
 impl BucketPolicy {
     pub(super) fn of(bucket: Bucket, view: &View) -> Self {
         let limit = view.size_limit(bucket.number);
+        let groups = view.groups(bucket.number);
         Self {
             max_bytes: limit.map(|limit| limit.max_bytes),
             evict: limit.is_some_and(|limit| limit.evict),
             grace_ms: view.grace_ms(bucket.number),
             regions: view.bucket_regions(bucket.number).to_vec(),
+            group_by: groups.map(|groups| groups.separator.into()),
+            group_max_bytes: groups.map(|groups| groups.max_bytes),
             name: bucket.name,
             mode: bucket.mode.to_string(),
             replicas: bucket.replicas,
@@ -442,6 +474,14 @@ fn grace(ms: Option<f64>) -> Result<Option<Duration>> {
 
 fn size_limit(bytes: Option<f64>) -> Result<Option<u64>> {
     bytes.map(|bytes| size("size limit", bytes)).transpose()
+}
+
+fn separator(text: Option<&str>) -> Result<Option<char>> {
+    text.map(parse_separator).transpose().map_err(invalid)
+}
+
+fn group_limit(bytes: Option<f64>) -> Result<Option<u64>> {
+    bytes.map(|bytes| size("group limit", bytes)).transpose()
 }
 
 /// A number of bytes. The core checks its range.

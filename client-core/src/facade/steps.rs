@@ -29,6 +29,8 @@ type Coming = BoxFuture<'static, Result<NumberedPage>>;
 struct Pages {
     scan: scan::Scan,
     last: NumberedPage,
+    /// The entries that the scan's limit still allows.
+    left: u64,
 }
 
 /// A page and its position in its scan.
@@ -38,14 +40,18 @@ pub struct NumberedPage {
     pub number: u64,
     /// The page; `None` after the last one.
     pub page: Option<ScanPage>,
+    /// Whether the scan has ended, so that no further call is needed. A page that reaches the
+    /// scan's limit is the last, although it may have a cursor.
+    pub is_last: bool,
 }
 
 impl Scan {
-    pub(super) fn new(scan: scan::Scan) -> Self {
+    pub(super) fn new(scan: scan::Scan, limit: Option<u64>) -> Self {
         Self {
             owned: Arc::new(Owned::new(Mutex::new(Pages {
                 scan,
                 last: NumberedPage::default(),
+                left: limit.unwrap_or(u64::MAX),
             }))),
             coming: Arc::default(),
         }
@@ -112,7 +118,14 @@ impl Scan {
             if pages.last.number <= seen {
                 let page = pages.scan.next_page().await?;
                 let number = pages.last.number + 1;
-                pages.last = NumberedPage { number, page };
+                pages.left -= page.as_ref().map_or(0, |page| page.entries.len() as u64);
+                let is_last =
+                    pages.left == 0 || page.as_ref().is_none_or(|page| page.cursor.is_none());
+                pages.last = NumberedPage {
+                    number,
+                    page,
+                    is_last,
+                };
             }
             Ok(pages.last.clone())
         };
@@ -228,7 +241,7 @@ mod tests {
             timeout: Some(Duration::from_millis(200)),
             ..scan::ScanOptions::default()
         };
-        let scan = Scan::new(silent.bucket().scan(options).expect("valid options"));
+        let scan = Scan::new(silent.bucket().scan(options).expect("valid options"), None);
         let both = async {
             let mut first = std::pin::pin!(scan.next_page(0));
             assert!(first.as_mut().now_or_never().is_none());
@@ -244,7 +257,7 @@ mod tests {
         let silent = wait(async { Ok(Silent::new().await) }, || true);
         let silent = silent.expect("not interrupted").expect("a client");
         let scan = silent.bucket().scan(scan::ScanOptions::default());
-        let scan = Scan::new(scan.expect("valid options"));
+        let scan = Scan::new(scan.expect("valid options"), None);
         let pages = scan.owned.get().expect("owned by this process");
         let page = begin(scan.next_page(0), |_| ()).expect("failed to start");
         go();

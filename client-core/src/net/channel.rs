@@ -593,6 +593,7 @@ fn request(host: &Arc<impl Host>, to: NodeId, batch: &[Pending]) -> (Body, u32) 
         operations: &operations,
         bulk: host.is_bulk(),
         to: Some(to),
+        groups: true,
     };
     let value = match operations[..] {
         [Operation::Write(write)] => Some(&write.record.value),

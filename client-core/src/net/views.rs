@@ -280,6 +280,7 @@ pub(crate) async fn identify(connection: &mut Connection, cluster: ClusterId) ->
         operations: Vec::new(),
         bulk: false,
         to: None,
+        groups: true,
     });
     let body = connection.post("/v1/ops", empty.into()).await.ok()?;
     Some(codec::decode_reply(&body).ok()?.node)

@@ -221,8 +221,8 @@ impl Task {
         let events = self.watches.handle_read(&key, &observed, now_ms);
         if let (Ok(observed), false) = (&observed, events.is_empty()) {
             // A consumer that reacts with a cached get must not see an older state.
-            let hash = self.shared.view().hash(observed.bucket, &key);
-            self.invalidate(Changed::Keys(&[hash]));
+            let key_id = self.shared.view().key_id(observed.bucket, &key);
+            self.invalidate(Changed::Keys(&[key_id]));
         }
         for (id, event) in events {
             let item = match event {

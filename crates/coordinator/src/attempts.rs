@@ -294,6 +294,14 @@ impl Replicas {
         attempt
     }
 
+    /// Makes a replica that has answered idle, for a request that is no retry.
+    pub fn ask_again(&mut self, node: NodeId) {
+        if let Some(replica) = self.get_mut(node) {
+            replica.state = ReplicaState::Idle;
+            replica.tries = 0;
+        }
+    }
+
     /// Sets a replica's state.
     pub fn set(&mut self, node: NodeId, state: ReplicaState) {
         if let Some(replica) = self.get_mut(node) {

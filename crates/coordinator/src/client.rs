@@ -13,7 +13,7 @@ use super::strong::proposer::Proposer;
 use super::strong::queue::HotKeys;
 use super::time::ClientClock;
 use crate::error::{Error, ErrorKind, Reason, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{BUDGET_MS_MAX, KEY_BYTES_MAX};
@@ -323,8 +323,11 @@ impl Core {
         } = call;
         check_key(&key)?;
         let ctx = self.begin_in(now, side, bucket, level, timeout_ms)?;
+        let hasher = ctx.hasher();
+        let hash = hasher.position(&key);
         Ok(OpContext {
-            hash: ctx.view.hash(ctx.bucket().number, &key),
+            hash,
+            key_id: hasher.id_at(hash, &key),
             key,
             ..ctx
         })
@@ -405,6 +408,7 @@ impl Core {
         Ok(OpContext {
             view: Arc::clone(&self.view),
             hash: KeyHash::default(),
+            key_id: KeyId::default(),
             level: level.unwrap_or(own),
             is_level_named: level.is_some(),
             is_admitted: false,
@@ -499,17 +503,17 @@ impl Core {
     }
 
     /// A timestamp for a write of this key by the latest operation.
-    pub fn next_stamp(&mut self, hash: KeyHash, now: Now) -> Stamp {
-        self.clock.next_stamp(hash, self.sequence, now)
+    pub fn next_stamp(&mut self, key_id: KeyId, now: Now) -> Stamp {
+        self.clock.next_stamp(key_id, self.sequence, now)
     }
 
     /// A timestamp above `seen`, the session's version of the key. That version may come from a
     /// process whose clock was ahead.
     pub fn next_stamp_after(&mut self, ctx: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
         if let Some(Known::Version(version)) = seen {
-            self.clock.observe(ctx.hash, version.stamp, now);
+            self.clock.observe(ctx.key_id, version.stamp, now);
         }
-        self.clock.next_stamp(ctx.hash, ctx.op.sequence, now)
+        self.clock.next_stamp(ctx.key_id, ctx.op.sequence, now)
     }
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.

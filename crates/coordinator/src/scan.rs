@@ -1,4 +1,5 @@
-//! Scan: reads one token range of a bucket, a page at a time, in hash order.
+//! Scan: reads one token range of a bucket in hash order, or one group in key order, a page at a
+//! time.
 //!
 //! Each page is read from as many replicas as the bucket's read level requires. One returns values
 //! and the others return record headers. The page ends where the earliest truncated response ends.
@@ -18,6 +19,10 @@
 //! cursor.
 
 pub mod part;
+pub mod search;
+mod selection;
+
+pub use selection::{Order, Selection};
 
 use super::attempts::{Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
@@ -25,7 +30,7 @@ use super::session::{Session, of_majority};
 use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
+use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Head, Kind, Record};
@@ -36,9 +41,13 @@ use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
+use search::SearchOperation;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Why a scan in a session fails although enough replicas have answered.
+const UNSEEN: &str = "no replica returned the versions that this session has read or written";
 
 /// The size limits of one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,10 +73,14 @@ pub struct ScanDone {
     pub unsettled: Vec<Bytes>,
     /// Keys that all queried replicas report as absent, in hash order. Empty for `lww` buckets.
     pub absent: Vec<Bytes>,
-    /// The cursor of the next page, or `None` at the end of the ring.
+    /// The cursor of the next page, or `None` at the end of the ring or the group.
     pub cursor: Option<Bytes>,
     /// Whether the token range was read to its end.
     pub is_whole: bool,
+    /// The order of the scan.
+    pub order: Order,
+    /// The cursor after which the page starts.
+    pub after: Bytes,
 }
 
 /// An entry on which the replicas agree.
@@ -90,6 +103,9 @@ pub struct ScanOperation {
     after: Bytes,
     /// The replicas may leave out keys that do not start with this.
     prefix: Bytes,
+    /// The position of the prefix's group, which is then the whole token range.
+    group: Option<KeyHash>,
+    order: Order,
     /// The first and last hash of the token range.
     token_range: (KeyHash, KeyHash),
     quorum: Quorum,
@@ -109,14 +125,24 @@ impl ScanOperation {
     /// ring. The key hash in `ctx` is ignored.
     ///
     /// # Errors
-    /// `InvalidInput` if the cursor belongs to another bucket, or the level requires more replicas
-    /// than exist. Nothing has been sent.
-    pub fn new(ctx: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
+    /// `InvalidInput` if the cursor belongs to another bucket, group or direction, an order is
+    /// requested outside a group, or the level requires more replicas than exist. Nothing has been
+    /// sent.
+    pub fn new(
+        ctx: OpContext,
+        mut after: Bytes,
+        selection: &Selection,
+        limits: PageLimits,
+    ) -> Result<Self> {
         let number = ctx.bucket().number;
         if parse_storage_key(&after).is_some_and(|(_, bucket, _)| bucket != number) {
             let why = "the cursor belongs to another bucket or to a deleted one: use a cursor from \
                        a scan of this bucket";
             return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        let (group, order) = selection.resolve(ctx.hasher(), &after)?;
+        if let Some(key) = selection.start_after.as_ref().filter(|_| after.is_empty()) {
+            after = ctx.hasher().storage_key(key);
         }
         let mut scan = Self {
             token_range: (KeyHash(0), KeyHash(0)),
@@ -130,22 +156,44 @@ impl ScanOperation {
             ctx,
             limits,
             after,
-            prefix: Bytes::new(),
+            prefix: selection.prefix.clone(),
+            group,
+            order,
         };
         scan.locate_range()?;
         Ok(scan)
     }
 
-    /// Asks the replicas to leave out keys without this prefix. The page may still contain some:
-    /// see [`part::Part::with_prefix`].
-    #[must_use]
-    pub fn with_prefix(self, prefix: Bytes) -> Self {
-        Self { prefix, ..self }
+    /// The search that must run before this page is read in a session, if any. Its result goes to
+    /// [`Session::handle_search`], and the page is then prepared again.
+    pub fn search(&self, session: &Session) -> Option<SearchOperation> {
+        if !self.ctx.hasher().is_grouped() {
+            return None;
+        }
+        let (group, ..) = self.unnamed(session).next()?;
+        let wanted = self.unnamed(session).filter(|(at, ..)| *at == group);
+        let wanted = wanted.map(|(_, id, stamp)| (id, stamp)).collect();
+        Some(SearchOperation::new(self.ctx.clone(), group, wanted))
+    }
+
+    /// The keys in the token range that the session saw in another process, with their timestamps.
+    fn unnamed(&self, session: &Session) -> impl Iterator<Item = (KeyHash, KeyId, Stamp)> {
+        let seen = session.seen(self.ctx.hasher(), self.token_range);
+        seen.filter(|seen| seen.key.is_none()).filter_map(|seen| {
+            let stamp = match seen.known {
+                Known::Version(version) => version.stamp,
+                Known::Siblings(record) => record.newest(),
+                // A majority returns the committed value, even if a stale read saw another.
+                Known::Register(_) => return None,
+            };
+            Some((seen.position, seen.id, stamp))
+        })
     }
 
     /// Makes the scan part of a session. At least a majority is asked, so that the session can stop
     /// tracking the returned keys. Keys seen in another process are known only by hash and cannot
-    /// be read individually, so the pages must contain them.
+    /// be read individually, so the pages must contain them. In a grouped bucket, the
+    /// [search](Self::search) has found them.
     ///
     /// # Errors
     /// As [`ScanOperation::new`].
@@ -153,14 +201,7 @@ impl ScanOperation {
         let replicas = self.ctx.replicas().count();
         self.ctx.level = of_majority(self.ctx.level, replicas);
         self.locate_range()?;
-        let seen = session.seen(self.ctx.bucket().number, self.token_range);
-        let unnamed = seen.filter(|(_, key, _)| key.is_none());
-        let must_show = unnamed.filter_map(|(hash, _, known)| match known {
-            Known::Version(version) => Some((hash, version.stamp)),
-            Known::Siblings(record) => Some((hash, record.newest())),
-            // A majority returns the committed value, even if a stale read saw another.
-            Known::Register(_) => None,
-        });
+        let must_show = self.unnamed(session).map(|(hash, _, stamp)| (hash, stamp));
         self.must_show = must_show.collect();
         Ok(self)
     }
@@ -168,9 +209,9 @@ impl ScanOperation {
     /// Finds the cursor's token range and its replicas, and discards earlier responses.
     fn locate_range(&mut self) -> Result<()> {
         let partitions = self.ctx.view.table.partitions;
-        let from = position(&self.after);
+        let from = self.group.unwrap_or_else(|| position(&self.after));
         let (_, until) = KeyHash::token_range(from.partition(partitions), partitions);
-        self.token_range = (from, until);
+        self.token_range = (from, self.group.unwrap_or(until));
         self.ctx.hash = from;
         let replicas = self.ctx.replicas();
         self.quorum = match self.ctx.bucket().mode {
@@ -213,6 +254,7 @@ impl ScanOperation {
                 } else {
                     Bytes::new()
                 },
+                reverse: self.order == Order::Descending,
             });
             let send = self.ctx.send(node, attempt, now, page);
             effects.push(Effect::Send(send));
@@ -273,7 +315,7 @@ impl ScanOperation {
     /// The reason to report if the scan fails.
     fn failure_reason(&self) -> &'static str {
         if self.widened {
-            "no replica returned the versions that this session has read or written"
+            UNSEEN
         } else {
             "too few replicas responded to the scan"
         }
@@ -285,16 +327,17 @@ impl ScanOperation {
         let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
         let count = pages.len();
         let cuts = pages.iter().filter_map(|page| page.reached.clone());
-        let cut = if fault!(core, CutIgnored) {
+        let cut = if fault!(core, CutIgnored) != (self.order == Order::Descending) {
             cuts.max()
         } else {
             cuts.min()
         };
         let mut entries = BTreeMap::<Bytes, Vec<PageEntry>>::new();
         let mut keys = BTreeMap::<Bytes, Vec<PageKey>>::new();
+        let hasher = self.ctx.hasher();
         let at = |key: &[u8]| {
-            let at = storage_key(self.ctx.view.hash(bucket, key), bucket, key);
-            Some(at).filter(|at| cut.as_ref().is_none_or(|cut| at <= cut))
+            let is_cut = |at: &Bytes| cut.as_ref().is_some_and(|cut| self.order.precedes(cut, at));
+            Some(hasher.storage_key(key)).filter(|at| !is_cut(at))
         };
         for page in pages {
             for entry in page.entries {
@@ -313,8 +356,11 @@ impl ScanOperation {
             is_whole: cut.is_none(),
             cursor: match cut {
                 Some(cut) => cursor_at(bucket, cut),
+                None if self.group.is_some() => None,
                 None => beginning_after(self.token_range.1),
             },
+            order: self.order,
+            after: self.after.clone(),
             ..ScanDone::default()
         };
         for entries in entries.into_values() {
@@ -342,18 +388,19 @@ impl ScanOperation {
 
     /// Checks that a page is ordered and within the requested range.
     fn check(&self, page: &Page) -> std::result::Result<(), &'static str> {
-        let bucket = self.ctx.bucket().number;
+        let hasher = self.ctx.hasher();
+        let precedes = |one: &[u8], other: &[u8]| self.order.precedes(one, other);
+        let (from, until) = self.token_range;
         let mut last = self.after.clone();
         for key in page_keys(page) {
-            let hash = self.ctx.view.hash(bucket, key);
-            let at = storage_key(hash, bucket, key);
-            if hash < self.token_range.0 || hash > self.token_range.1 || at <= last {
+            let at = hasher.storage_key(key);
+            if !(from..=until).contains(&position(&at)) || !precedes(&last, &at) {
                 return Err("keys out of order or outside the token range");
             }
             last = at;
         }
         match &page.reached {
-            Some(reached) if *reached < last || *reached <= self.after => {
+            Some(reached) if precedes(reached, &last) || !precedes(&self.after, reached) => {
                 Err("a page that ends before it starts")
             }
             Some(reached) if position(reached) > self.token_range.1 => {
@@ -549,5 +596,7 @@ impl Coordinator for ScanOperation {
     }
 }
 
+#[cfg(test)]
+mod group_tests;
 #[cfg(test)]
 mod tests;

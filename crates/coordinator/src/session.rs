@@ -8,9 +8,11 @@
 //! One caller at a time reads the excess keys at a majority, so that they can be evicted. Other
 //! callers wait for that only when the session is full.
 
+use super::scan::search::SearchDone;
 use super::time::ClientClock;
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::group::KeyHasher;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
@@ -40,9 +42,9 @@ const OVERFLOWED_BYTES: usize = 12;
 /// The newest state that a session has read or written for each key, in eviction order.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
-    entries: BTreeMap<KeyHash, Entry>,
+    entries: BTreeMap<KeyId, Entry>,
     /// Keys in eviction order.
-    order: BTreeMap<Rank, KeyHash>,
+    order: BTreeMap<Rank, KeyId>,
     uses: u64,
     /// The highest `used` of any evicted entry.
     forgotten: u64,
@@ -70,12 +72,27 @@ struct Entry {
     bucket: Option<u32>,
     /// The key, if this process has used it. Without it the entry cannot be settled.
     key: Option<Bytes>,
+    /// The key's position in a grouped bucket. A token omits it once a majority holds `known`.
+    group: Option<KeyHash>,
 }
 
 impl Entry {
     fn rank(&self) -> Rank {
         (!self.settled, self.used)
     }
+}
+
+/// An entry whose position is known.
+#[derive(Clone, Copy, Debug)]
+pub struct Placed<'a> {
+    /// The key's identity.
+    pub id: KeyId,
+    /// The key's position.
+    pub position: KeyHash,
+    /// The key, if this process has used it.
+    pub key: Option<&'a Bytes>,
+    /// The state that the session has seen.
+    pub known: &'a Known,
 }
 
 /// The kind of operation through which a session learned a version.
@@ -92,8 +109,8 @@ pub enum By {
 /// A key that cannot be evicted until a read has ensured that a majority holds its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsettled {
-    /// The key's hash.
-    pub hash: KeyHash,
+    /// The key's identity.
+    pub key_id: KeyId,
     /// The number of its bucket.
     pub bucket: u32,
     /// The key.
@@ -148,14 +165,16 @@ impl Session {
             ..Self::default()
         };
         for Seen {
-            hash,
+            id,
+            group,
             bucket,
             known,
         } in token.entries.into_iter().rev()
         {
-            session.observe(hash, known, false);
-            if let Some(entry) = session.entries.get_mut(&hash) {
+            session.observe(id, known, false);
+            if let Some(entry) = session.entries.get_mut(&id) {
                 entry.bucket = bucket;
+                entry.group = group;
             }
         }
         session
@@ -170,8 +189,8 @@ impl Session {
     }
 
     /// The oldest state that a read of this key may return.
-    pub fn floor(&self, hash: KeyHash) -> Option<&Known> {
-        self.entries.get(&hash).map(|entry| &entry.known)
+    pub fn floor(&self, key_id: KeyId) -> Option<&Known> {
+        self.entries.get(&key_id).map(|entry| &entry.known)
     }
 
     /// Advances a client's clock to the session's timestamps, within the limit on how far one key
@@ -193,36 +212,59 @@ impl Session {
 
     /// Whether this key may be read from less than a majority, because its entry cannot have been
     /// evicted.
-    pub fn may_ask_few(&self, hash: KeyHash) -> bool {
-        !self.overflowed || self.entries.contains_key(&hash)
+    pub fn may_ask_few(&self, key_id: KeyId) -> bool {
+        !self.overflowed || self.entries.contains_key(&key_id)
     }
 
     /// The effective read level for a key with this many replicas.
-    pub fn level(&self, hash: KeyHash, level: Level, replicas: usize) -> Level {
-        if self.may_ask_few(hash) {
+    pub fn level(&self, key_id: KeyId, level: Level, replicas: usize) -> Level {
+        if self.may_ask_few(key_id) {
             level
         } else {
             of_majority(level, replicas)
         }
     }
 
-    /// The hash, key (if known) and state of a bucket's entries in an inclusive hash range. Empty
-    /// `siblings` records are skipped.
+    /// A bucket's entries in an inclusive range of positions. Empty `siblings` records are skipped.
     pub fn seen(
         &self,
-        bucket: u32,
+        hasher: KeyHasher,
         token_range: (KeyHash, KeyHash),
-    ) -> impl Iterator<Item = (KeyHash, Option<&Bytes>, &Known)> {
+    ) -> impl Iterator<Item = Placed<'_>> {
         let (from, until) = token_range;
-        let is_nothing = |known: &Known| match known {
-            Known::Siblings(record) => record.is_nothing(),
-            Known::Version(_) | Known::Register(_) => false,
+        let (first, last) = if hasher.is_grouped() {
+            (0, u64::MAX)
+        } else {
+            (from.0, until.0)
         };
-        let entries = self.entries.range(from..);
-        entries
-            .take_while(move |(hash, _)| **hash <= until)
-            .filter(move |(_, entry)| entry.bucket == Some(bucket) && !is_nothing(&entry.known))
-            .map(|(hash, entry)| (*hash, entry.key.as_ref(), &entry.known))
+        let entries = self.entries.range(KeyId(first)..);
+        let entries = entries.take_while(move |(id, _)| id.0 <= last);
+        entries.filter_map(move |(&id, entry)| {
+            let position = if hasher.is_grouped() {
+                entry.group?
+            } else {
+                KeyHash(id.0)
+            };
+            let is_nothing = matches!(&entry.known, Known::Siblings(record) if record.is_nothing());
+            let is_within = (from..=until).contains(&position);
+            (entry.bucket == Some(hasher.bucket()) && is_within && !is_nothing).then_some(Placed {
+                id,
+                position,
+                key: entry.key.as_ref(),
+                known: &entry.known,
+            })
+        })
+    }
+
+    /// Records the keys that a search has found.
+    pub fn handle_search(&mut self, hasher: KeyHasher, found: SearchDone) {
+        for (id, key) in found {
+            match (key, self.entries.get_mut(&id)) {
+                (Some(key), _) => self.place(id, hasher, &key),
+                (None, Some(entry)) if entry.key.is_none() => entry.group = None,
+                (None, _) => {}
+            }
+        }
     }
 
     /// The use counter, for [`Session::has_forgotten_since`].
@@ -237,16 +279,17 @@ impl Session {
     }
 
     /// Records a state that was read or written. `settled`: a majority of the replicas holds it.
-    pub fn observe(&mut self, hash: KeyHash, known: Known, settled: bool) {
+    pub fn observe(&mut self, key_id: KeyId, known: Known, settled: bool) {
         self.uses += 1;
         let used = self.uses;
-        let entry = match self.entries.remove(&hash) {
+        let entry = match self.entries.remove(&key_id) {
             None => Entry {
                 known,
                 settled,
                 used,
                 bucket: None,
                 key: None,
+                group: None,
             },
             Some(before) => {
                 self.order.remove(&before.rank());
@@ -263,18 +306,20 @@ impl Session {
                     used,
                     bucket: before.bucket,
                     key: before.key,
+                    group: before.group,
                 }
             }
         };
-        self.order.insert(entry.rank(), hash);
-        self.entries.insert(hash, entry);
+        self.order.insert(entry.rank(), key_id);
+        self.entries.insert(key_id, entry);
     }
 
     /// Sets an entry's bucket and key. The key is copied so that it does not pin a large buffer.
-    pub fn place(&mut self, hash: KeyHash, bucket: u32, key: &[u8]) {
-        if let Some(entry) = self.entries.get_mut(&hash) {
-            entry.bucket = Some(bucket);
+    pub fn place(&mut self, key_id: KeyId, hasher: KeyHasher, key: &[u8]) {
+        if let Some(entry) = self.entries.get_mut(&key_id) {
+            entry.bucket = Some(hasher.bucket());
             if entry.key.as_deref() != Some(key) {
+                entry.group = hasher.is_grouped().then(|| hasher.position(key));
                 entry.key = Some(Bytes::copy_from_slice(key));
             }
         }
@@ -282,27 +327,27 @@ impl Session {
 
     /// Records a version that a scan found on a majority; `None` if the key was absent and had no
     /// version. Never evicts another key: an entry that does not fit counts as evicted at once.
-    pub fn pass(&mut self, hash: KeyHash, version: Option<Version>) {
-        let room = self.entries.len() < SESSION_KEYS_MAX || self.entries.contains_key(&hash);
+    pub fn pass(&mut self, key_id: KeyId, version: Option<Version>) {
+        let room = self.entries.len() < SESSION_KEYS_MAX || self.entries.contains_key(&key_id);
         match version.filter(|_| room) {
-            Some(version) => self.observe(hash, Known::Version(version), true),
+            Some(version) => self.observe(key_id, Known::Version(version), true),
             None => self.overflowed = true,
         }
     }
 
     /// Marks a key as held by a majority, unless its state has changed since.
     pub fn settle(&mut self, settled: &Unsettled) {
-        let entry = self.entries.get_mut(&settled.hash);
+        let entry = self.entries.get_mut(&settled.key_id);
         if let Some(entry) = entry.filter(|entry| entry.known == settled.known) {
             self.order.remove(&entry.rank());
             entry.settled = true;
-            self.order.insert(entry.rank(), settled.hash);
+            self.order.insert(entry.rank(), settled.key_id);
         }
     }
 
     /// Removes a key that will not be read again.
-    pub fn remove(&mut self, hash: KeyHash) {
-        if let Some(entry) = self.entries.remove(&hash) {
+    pub fn remove(&mut self, key_id: KeyId) {
+        if let Some(entry) = self.entries.remove(&key_id) {
             self.order.remove(&entry.rank());
         }
     }
@@ -353,36 +398,36 @@ impl Session {
         false
     }
 
-    /// The key to settle before an operation on `hash`, if the session is full.
-    pub fn full(&mut self, hash: KeyHash) -> Option<Unsettled> {
-        if !self.is_full(hash) {
+    /// The key to settle before an operation on `key_id`, if the session is full.
+    pub fn full(&mut self, key_id: KeyId) -> Option<Unsettled> {
+        if !self.is_full(key_id) {
             return None;
         }
         let unsettled = self.crowded();
-        unsettled.filter(|_| self.is_full(hash))
+        unsettled.filter(|_| self.is_full(key_id))
     }
 
-    fn is_full(&self, hash: KeyHash) -> bool {
-        self.entries.len() >= KEYS_MAX && !self.entries.contains_key(&hash)
+    fn is_full(&self, key_id: KeyId) -> bool {
+        self.entries.len() >= KEYS_MAX && !self.entries.contains_key(&key_id)
     }
 
     /// Marks a key as most recently used.
-    fn renew(&mut self, hash: KeyHash) {
-        if let Some(entry) = self.entries.get_mut(&hash) {
+    fn renew(&mut self, key_id: KeyId) {
+        if let Some(entry) = self.entries.get_mut(&key_id) {
             self.uses += 1;
             self.order.remove(&entry.rank());
             entry.used = self.uses;
-            self.order.insert(entry.rank(), hash);
+            self.order.insert(entry.rank(), key_id);
         }
     }
 
     /// The oldest entries whose keys are known; called when none can be evicted. They are marked as
     /// used, so that the next call returns others even if these have no quorum.
     fn oldest(&mut self, most: usize) -> Vec<Unsettled> {
-        let known = self.order.values().filter_map(|hash| {
-            let entry = self.entries.get(hash)?;
+        let known = self.order.values().filter_map(|key_id| {
+            let entry = self.entries.get(key_id)?;
             Some(Unsettled {
-                hash: *hash,
+                key_id: *key_id,
                 bucket: entry.bucket?,
                 key: entry.key.clone()?,
                 known: entry.known.clone(),
@@ -390,7 +435,7 @@ impl Session {
         });
         let oldest: Vec<_> = known.take(most).collect();
         for unsettled in &oldest {
-            self.renew(unsettled.hash);
+            self.renew(unsettled.key_id);
         }
         oldest
     }
@@ -403,8 +448,9 @@ impl Session {
         loop {
             let mut entries: Vec<_> = self.entries.iter().collect();
             entries.sort_unstable_by_key(|(_, entry)| Reverse(entry.used));
-            let seen = |(hash, entry): (&KeyHash, &Entry)| Seen {
-                hash: *hash,
+            let seen = |(key_id, entry): (&KeyId, &Entry)| Seen {
+                id: *key_id,
+                group: entry.group.filter(|_| !entry.settled),
                 bucket: entry.bucket,
                 known: entry.known.clone(),
             };
@@ -431,10 +477,10 @@ impl Session {
     /// Evicts the oldest settled key. Returns whether there was one.
     fn evict_settled(&mut self) -> bool {
         let oldest = self.order.first_key_value();
-        let Some((&(_, used), &hash)) = oldest.filter(|((is_kept, _), _)| !is_kept) else {
+        let Some((&(_, used), &key_id)) = oldest.filter(|((is_kept, _), _)| !is_kept) else {
             return false;
         };
-        self.remove(hash);
+        self.remove(key_id);
         self.forgotten = self.forgotten.max(used);
         self.overflowed = true;
         true

@@ -5,7 +5,7 @@
 pub mod check;
 pub(crate) mod own_writes;
 
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::time::Now;
 use annulet_protocol::time::client::ClientTime;
@@ -27,7 +27,7 @@ pub struct ClientClock {
     hybrid: HybridClock,
     /// Keys with a timestamp in the future. Their writes must be stamped above it, and writes of
     /// other keys must not.
-    ahead: BTreeMap<KeyHash, Ahead>,
+    ahead: BTreeMap<KeyId, Ahead>,
     pub(crate) own_writes: OwnWrites,
     /// Writes lose to versions within the allowed skew, as those of released clients do. Only
     /// simulations set it.
@@ -56,19 +56,19 @@ impl ClientClock {
     }
 
     /// A timestamp for a write of this key, by the operation with this sequence number.
-    pub fn next_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
+    pub fn next_stamp(&mut self, key: KeyId, sequence: u64, now: Now) -> Stamp {
         self.own_writes.add(key, sequence, now.mono_ms);
         self.next_renewal_stamp(key, sequence, now)
     }
 
     /// Forgets a stamped write that will never be sent. An earlier write of its key is the latest
     /// again, and must not yield to it.
-    pub fn withdraw(&mut self, key: KeyHash, sequence: u64) {
+    pub fn withdraw(&mut self, key: KeyId, sequence: u64) {
         self.own_writes.end(key, sequence, false);
     }
 
     /// A timestamp for a touch, or a new one for a write. Neither changes the order of the writes.
-    pub fn next_renewal_stamp(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
+    pub fn next_renewal_stamp(&mut self, key: KeyId, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
         let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));
         match self.ahead.get_mut(&key) {
@@ -86,7 +86,7 @@ impl ClientClock {
     }
 
     /// Whether a later operation has already been stamped above the key's future timestamp.
-    pub(crate) fn is_overtaken(&self, key: KeyHash, sequence: u64) -> bool {
+    pub(crate) fn is_overtaken(&self, key: KeyId, sequence: u64) -> bool {
         let ahead = self.ahead.get(&key);
         ahead.is_some_and(|ahead| ahead.sequence > sequence)
     }
@@ -98,7 +98,7 @@ impl ClientClock {
     }
 
     /// Moves past a timestamp of this key. One that is far ahead affects only this key.
-    pub fn observe(&mut self, key: KeyHash, seen: Stamp, now: Now) {
+    pub fn observe(&mut self, key: KeyId, seen: Stamp, now: Now) {
         let now_ms = self.rewound_ms(now);
         if self.hybrid.observe(seen, now_ms, AHEAD_MS_MAX) {
             return;
@@ -125,7 +125,7 @@ mod tests {
     use annulet_protocol::ids::NodeId;
     use annulet_protocol::time::Sample;
 
-    const KEY: KeyHash = KeyHash(1);
+    const KEY: KeyId = KeyId(1);
 
     fn at(wall_ms: u64) -> Now {
         let mono_ms = wall_ms;
@@ -140,7 +140,7 @@ mod tests {
         assert!(clock.next_stamp(KEY, 1, at(1_000)) > far);
         assert!(clock.next_stamp(KEY, 2, at(1_000)) > far.next());
         assert!(clock.is_overtaken(KEY, 1) && !clock.is_overtaken(KEY, 2));
-        assert_eq!(clock.next_stamp(KeyHash(2), 3, at(1_000)).millis(), 1_000);
+        assert_eq!(clock.next_stamp(KeyId(2), 3, at(1_000)).millis(), 1_000);
         assert_eq!(clock.next_stamp(KEY, 4, at(95_000)), Stamp::at(95_000));
     }
 
@@ -178,7 +178,7 @@ mod tests {
     fn near_future_timestamp_advances_the_clock() {
         let mut clock = ClientClock::default();
         clock.observe(KEY, Stamp::at(1_400), at(1_000));
-        assert!(clock.next_stamp(KeyHash(2), 1, at(1_000)) > Stamp::at(1_400));
+        assert!(clock.next_stamp(KeyId(2), 1, at(1_000)) > Stamp::at(1_400));
         assert_eq!(clock.reached_ms(at(1_000)), 1_400);
     }
 

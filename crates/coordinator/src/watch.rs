@@ -13,7 +13,7 @@ use crate::client::Home;
 use crate::error::{Error, ErrorKind, Reason, Result};
 use crate::policy::retry::mix;
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::view::View;
@@ -98,6 +98,8 @@ struct Key {
     joining: BTreeSet<u64>,
     /// The replicas whose feeds have the key.
     attached: Option<(KeyHash, ReplicaSet)>,
+    /// The identity by which those feeds know it.
+    key_id: KeyId,
     due_ms: u64,
     reading: Option<Reread>,
     notifier: Option<NodeId>,
@@ -434,19 +436,22 @@ impl Watches {
         if self.feeds.len() + new <= self.feeds_max
             && let Some(watched) = self.keys.get_mut(key)
         {
+            watched.key_id = self.view.key_id(bucket.number, key);
             for node in replicas.all() {
-                self.feeds.entry(node).or_default().add(hash, key);
+                self.feeds.entry(node).or_default().add(watched.key_id, key);
             }
             watched.attached = Some((hash, replicas));
         }
     }
 
     fn detach(&mut self, key: &Bytes) {
-        if let Some((hash, replicas)) = self.keys.get_mut(key).and_then(|key| key.attached.take()) {
+        if let Some(watched) = self.keys.get_mut(key)
+            && let Some((_, replicas)) = watched.attached.take()
+        {
             for node in replicas.all() {
                 self.feeds
                     .entry(node)
-                    .and_modify(|feed| feed.remove(hash, key));
+                    .and_modify(|feed| feed.remove(watched.key_id, key));
             }
         }
     }

@@ -11,6 +11,7 @@ mod released;
 use crate::bounded;
 use crate::bucket::{Bucket, Durability, Mode};
 use crate::bucket_move::{CancelMove, MoveBucket};
+use crate::group::{BucketGroups, GROUP_BYTES_DEFAULT};
 use crate::level::Level;
 use crate::limits::REGIONS_MAX;
 use crate::metadata::{BucketCommand, DeleteBucket};
@@ -58,6 +59,12 @@ pub struct BucketSettings {
         deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
     )]
     pub regions: Vec<String>,
+    /// The separator of [key groups](crate::group). It is fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_by: Option<char>,
+    /// The limit of each group, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_max_bytes: Option<u64>,
 }
 
 impl BucketSettings {
@@ -78,6 +85,46 @@ impl BucketSettings {
             ttl_ms: self.ttl_ms,
             merge: self.merge,
             ..default
+        }
+    }
+
+    /// The groups of a new bucket with these settings.
+    ///
+    /// # Errors
+    /// If the separator or the limit is invalid, or there is a limit without a separator.
+    pub fn new_groups(&self, bucket: &Bucket) -> Result<Option<BucketGroups>, String> {
+        let groups = self.group_by.map(|separator| BucketGroups {
+            number: bucket.number,
+            separator,
+            max_bytes: GROUP_BYTES_DEFAULT,
+        });
+        self.changed_groups(bucket, groups)
+    }
+
+    /// The groups of an existing bucket after these settings.
+    ///
+    /// # Errors
+    /// As [`BucketSettings::new_groups`], and if the separator would change.
+    pub fn changed_groups(
+        &self,
+        Bucket { name, .. }: &Bucket,
+        current: Option<BucketGroups>,
+    ) -> Result<Option<BucketGroups>, String> {
+        if self.group_by.is_some() && self.group_by != current.map(|groups| groups.separator) {
+            return Err(format!(
+                "the group separator of bucket `{name}` cannot be changed, because it decides \
+                 where keys are stored: create another bucket, and export and import the keys"
+            ));
+        }
+        match (current, self.group_max_bytes) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(format!(
+                "bucket `{name}` has no group separator, so it cannot have a group limit"
+            )),
+            (Some(mut groups), max_bytes) => {
+                groups.max_bytes = max_bytes.unwrap_or(groups.max_bytes);
+                groups.check().map(|()| Some(groups))
+            }
         }
     }
 

@@ -14,6 +14,7 @@ use crate::auto_remove::{AutoRemove, AutoRemoveChange};
 use crate::bounded;
 use crate::bucket_move::BucketMove;
 use crate::erasure::Erasure;
+use crate::group::BucketGroups;
 use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REGIONS_MAX, REVOKED_MAX};
 use crate::regions::{BucketRegions, check_names, includes};
@@ -27,8 +28,10 @@ use std::fmt;
 pub const BASE: u32 = 1;
 /// The lowest level at which this version serves data.
 pub const MINIMUM: u32 = 5;
+/// Adds [key groups](crate::group).
+pub const GROUPS: u32 = 6;
 /// The highest level that this version supports.
-pub const SUPPORTED: u32 = 5;
+pub const SUPPORTED: u32 = GROUPS;
 
 /// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +63,9 @@ pub struct Features {
     /// Sorted by bucket number. The view encodes them with their buckets.
     #[serde(skip)]
     homes: Vec<BucketRegions>,
+    /// Sorted by bucket number. The view encodes them.
+    #[serde(skip)]
+    pub(crate) groups: Vec<BucketGroups>,
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -92,6 +98,7 @@ impl Default for Features {
             auto_remove: Box::default(),
             limits: Vec::new(),
             homes: Vec::new(),
+            groups: Vec::new(),
             allowed_regions: Vec::new(),
             bucket_move: None,
             erasures: Vec::new(),
@@ -130,6 +137,14 @@ impl Features {
             let at = self.homes.partition_point(|one| one.number < number);
             self.homes.insert(at, BucketRegions { number, regions });
         }
+    }
+
+    /// Sets or removes a bucket's groups. Only epochs and tests call it.
+    #[doc(hidden)]
+    pub fn set_groups(&mut self, number: u32, groups: Option<BucketGroups>) {
+        self.groups.retain(|one| one.number != number);
+        self.groups.extend(groups);
+        self.groups.sort_by_key(|one| one.number);
     }
 
     /// Sets the regions in which nodes may join. Only epochs and tests call it.
@@ -179,6 +194,7 @@ impl Features {
             auto_remove,
             limits,
             homes,
+            groups,
             allowed_regions,
             ..
         } = self;
@@ -188,6 +204,10 @@ impl Features {
         }
         check_names(allowed_regions)?;
         homes.iter().try_for_each(|one| check_names(&one.regions))?;
+        if !groups.is_sorted_by(|a, b| a.number < b.number) {
+            return Err("key groups are not sorted by bucket number".into());
+        }
+        groups.iter().try_for_each(|one| one.validate(view))?;
         if !limits.is_sorted_by(|a, b| a.number < b.number) {
             return Err("size limits are not sorted by bucket number".into());
         }
@@ -242,6 +262,15 @@ impl View {
         let limits = &self.tip.features.limits;
         let at = limits.binary_search_by_key(&bucket, |one| one.number);
         limits[at.ok()?].limit
+    }
+
+    /// How the bucket with this number groups its keys, if it does.
+    #[doc(hidden)]
+    #[inline]
+    pub fn groups(&self, bucket: u32) -> Option<BucketGroups> {
+        let groups = &self.tip.features.groups;
+        let at = groups.binary_search_by_key(&bucket, |one| one.number);
+        Some(groups[at.ok()?])
     }
 
     /// The home regions of the bucket with this number, sorted: it is stored only there. Empty if

@@ -1,10 +1,10 @@
-//! A key's position on the ring of 2^64 hashes, and its storage key.
+//! A key's position on the ring of 2^64 hashes, its identity and its storage key.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A position on the ring.
+/// A position on the ring. All keys of a [group](crate::group) have the same one.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize,
 )]
@@ -47,6 +47,20 @@ impl KeyHash {
         }
         let first = u64::from(partition) << (64 - bits);
         (Self(first), Self(first | (u64::MAX >> bits)))
+    }
+}
+
+/// Tells a key from all others, in tables and messages. It is the hash of the whole key, so in a
+/// bucket without groups it has the value of the key's position.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize,
+)]
+pub struct KeyId(pub u64);
+
+impl KeyId {
+    /// The identity of `key` of the bucket numbered `bucket`.
+    pub fn of(seed: u64, bucket: u32, key: &[u8]) -> Self {
+        Self(KeyHash::of(seed, bucket, key).0)
     }
 }
 

@@ -47,6 +47,7 @@ pub mod erasure;
 pub mod features;
 pub mod founding;
 pub mod frame;
+pub mod group;
 pub mod hash;
 pub mod hints;
 pub mod ids;

@@ -45,6 +45,10 @@ pub struct Request {
     /// 0.7.0 ignore this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeId>,
+    /// Whether the client knows [key groups](crate::group). Otherwise it would choose the wrong
+    /// replicas, so its operations on a grouped bucket are refused. Nodes need not state it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub groups: bool,
 }
 
 /// A [`Request`] that borrows its operations. Both have the same encoding.
@@ -64,6 +68,9 @@ pub struct RequestOf<'a> {
     /// See [`Request::to`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeId>,
+    /// See [`Request::groups`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub groups: bool,
 }
 
 impl Request {
@@ -734,6 +741,7 @@ mod tests {
                 budget_ms: 0,
                 bulk: false,
                 to: None,
+                groups: false,
                 operations: vec![Operation::Unknown, read(1), read(bucket)],
             };
             assert_eq!(request.is_ahead_of(&view), is_ahead, "{epoch}, {bucket}");

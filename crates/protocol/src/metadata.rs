@@ -18,6 +18,7 @@ use crate::bucket_settings::ConfigureBucket;
 use crate::codec::{self, DecodeError};
 use crate::disk::DiskSpace;
 use crate::erasure::{Cleanup, EraseDeleted, Erased};
+use crate::group::BucketGroups;
 use crate::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use crate::level::Level;
 use crate::limits::{
@@ -203,6 +204,8 @@ tagged! {
         EraseDeleted(EraseDeleted) = "erase_deleted",
         /// An erasure has finished.
         Erased(Erased) = "erased",
+        /// It is created with key groups, or their limit changes.
+        Groups(BucketGroups) = "groups",
     }
 }
 

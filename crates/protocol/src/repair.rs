@@ -2,6 +2,7 @@
 //!
 //! A replica pulls from each of its peers. It asks for the state of their shared ranges, narrows a
 //! difference down with [`Parts`], finds the keys with [`List`], and gets them with [`Fetch`].
+//! Within a large key group, it narrows the difference down further with [`Blocks`].
 //! With many buckets, it first asks for their [`Versions`], and skips those that have not changed.
 //! Before it closes a range, it asks other members for their [`Pending`] writes.
 //! A former replica asks the current ones to [`Confirm`] its records before it deletes them.
@@ -68,6 +69,8 @@ tagged! {
         Versions(Buckets) = "versions",
         /// Confirm that records are stored durably.
         Confirm(Confirm) = "confirm",
+        /// Report the fingerprints of runs of keys in a group. It requires a grouped bucket.
+        Blocks(Blocks) = "blocks",
     }
 }
 
@@ -88,6 +91,8 @@ tagged! {
         Versions(Versions) = "versions",
         /// Answers [`Confirm`].
         Confirmed(Confirmed) = "confirmed",
+        /// Answers [`Blocks`].
+        Blocks(BlockFingerprints) = "blocks",
     }
 }
 
@@ -266,6 +271,30 @@ pub struct Parts {
     pub until: KeyHash,
 }
 
+/// Asks for the fingerprints of runs of keys in one key group, as far as the replica has them in
+/// memory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocks {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The group's position.
+    pub position: KeyHash,
+    /// Every run begins after this storage key. Empty: at the start of the group.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub after: Bytes,
+    /// The last storage key of each run, in ascending order. Empty: the end of the group.
+    #[serde(deserialize_with = "bounded::list::<FANOUT, _, _>")]
+    pub ends: Vec<Bytes>,
+}
+
+/// The fingerprints of the requested runs of keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockFingerprints {
+    /// One per run. `None`: the replica cannot tell without reading.
+    #[serde(deserialize_with = "bounded::list::<FANOUT, _, _>")]
+    pub fingerprints: Vec<Option<u64>>,
+}
+
 /// Asks for the keys of a token range within one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
@@ -399,6 +428,7 @@ impl RepairAnswer {
             Self::Versions(answer) => 9 * answer.versions.len(),
             Self::Fingerprints(_) => 9 * FANOUT,
             Self::Confirmed(answer) => 9 * answer.fingerprints.len(),
+            Self::Blocks(answer) => 9 * answer.fingerprints.len(),
             Self::Listed(listed) => listed.keys.iter().map(|k| NAMES_BYTES + k.key.len()).sum(),
             Self::Fetched(fetched) => fetched.entries.iter().map(CopiedEntry::bytes).sum(),
             Self::Unknown => 0,
@@ -424,6 +454,7 @@ impl RepairQuestion {
             Self::Fetch(fetch) => fetch.bytes_max.min(crate::limits::PAGE_BYTES_MAX) as usize,
             Self::Ranges(_)
             | Self::Parts(_)
+            | Self::Blocks(_)
             | Self::Pending(_)
             | Self::Versions(_)
             | Self::Unknown => 0,

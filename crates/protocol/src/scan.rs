@@ -28,6 +28,9 @@ pub struct Scan {
     /// Only keys that start with this.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub prefix: Bytes,
+    /// Read in descending order, from before `after`. Only for a range of one position.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reverse: bool,
 }
 
 /// One page of a scan: everything from the requested position to `reached`.

@@ -4,7 +4,7 @@
 use crate::ballot::Ballot;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
-use crate::hash::KeyHash;
+use crate::hash::{KeyHash, KeyId};
 use crate::ids::ClusterId;
 use crate::record::Version;
 use crate::siblings::Siblings;
@@ -34,8 +34,10 @@ pub enum Known {
 /// A session's entry for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The key's position on the ring.
-    pub hash: KeyHash,
+    /// The key's identity.
+    pub id: KeyId,
+    /// The key's position, if its bucket has groups and a majority may lack the state.
+    pub group: Option<KeyHash>,
     /// The bucket's number, if the token states it.
     pub bucket: Option<u32>,
     /// The newest state seen.
@@ -69,7 +71,9 @@ struct WireToken {
 
 #[derive(Serialize, Deserialize)]
 struct WireEntry {
-    hash: KeyHash,
+    hash: KeyId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    group: Option<KeyHash>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     bucket: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -89,7 +93,8 @@ impl Token {
     pub fn encode(&self) -> Bytes {
         let entry = |seen: &Seen| {
             let mut entry = WireEntry {
-                hash: seen.hash,
+                hash: seen.id,
+                group: seen.group,
                 bucket: seen.bucket,
                 version: None,
                 register: None,
@@ -142,7 +147,8 @@ impl Token {
                 }
             };
             entries.push(Seen {
-                hash: entry.hash,
+                id: entry.hash,
+                group: entry.group,
                 bucket: entry.bucket,
                 known,
             });

@@ -39,6 +39,14 @@ pub struct TopKeys {
     #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<RequestLoad>,
+    /// The largest groups, in descending order. Each has its name as `key`, the size of its keys
+    /// and values as `bytes`, and no request counts.
+    #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<KeyUsage>,
+    /// Whether `groups` may lack a large group, or understate its size.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub are_groups_sampled: bool,
 }
 
 /// The clients' requests for one bucket, or with one certificate, during a sample.
@@ -100,12 +108,13 @@ impl TopKeys {
     /// # Errors
     /// If it is malformed or exceeds a limit.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let most = 2 * KEYS_MAX * (KEY_BYTES_MAX + 4 * NAME_CHARS_MAX) + REQUEST_OVERHEAD_BYTES;
+        let most = 3 * KEYS_MAX * (KEY_BYTES_MAX + 4 * NAME_CHARS_MAX) + REQUEST_OVERHEAD_BYTES;
         codec::limit("bytes", bytes.len(), most)?;
         let top: Self = codec::decode(bytes)?;
         codec::no_more("keys", top.hottest.len().max(top.largest.len()), KEYS_MAX)?;
         let names = top.buckets.len().max(top.certificates.len());
         codec::no_more("names", names, KEYS_MAX)?;
+        codec::no_more("groups", top.groups.len(), KEYS_MAX)?;
         Ok(top)
     }
 }

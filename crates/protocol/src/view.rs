@@ -7,7 +7,7 @@ mod members;
 use crate::bounded;
 use crate::bucket::Bucket;
 use crate::features::Features;
-use crate::hash::KeyHash;
+use crate::hash::{KeyHash, KeyId};
 use crate::ids::{ClusterId, EpochHash, NodeId};
 use crate::limits::{
     BUCKETS_MAX, EPOCH_NUMBER_MAX, GENERATION_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX,
@@ -28,9 +28,9 @@ pub struct BucketId {
 }
 
 impl BucketId {
-    /// As [`View::hash`].
-    pub fn hash(self, key: &[u8]) -> KeyHash {
-        KeyHash::of(self.seed, self.number, key)
+    /// As [`View::key_id`].
+    pub fn key_id(self, key: &[u8]) -> KeyId {
+        KeyId::of(self.seed, self.number, key)
     }
 }
 
@@ -187,7 +187,7 @@ impl View {
 
     /// The position on the ring of a key in a bucket.
     pub fn hash(&self, bucket: u32, key: &[u8]) -> KeyHash {
-        KeyHash::of(self.seed, bucket, key)
+        self.hasher(bucket).position(key)
     }
 
     /// Checks every invariant that other code relies on. Decoders call it, so a decoded view is

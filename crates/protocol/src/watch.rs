@@ -4,7 +4,7 @@
 
 use crate::bounded;
 use crate::codec::{self, DecodeError};
-use crate::hash::KeyHash;
+use crate::hash::KeyId;
 use crate::ids::{ClusterId, NodeId};
 use crate::message::is_false;
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ pub struct ChangePoll {
     pub cursor: Option<Cursor>,
     /// The keys of which the client needs every change.
     #[serde(default, deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
-    pub keys: Vec<KeyHash>,
+    pub keys: Vec<KeyId>,
     /// Also report the bucket's other keys, if they fit in the reply.
     #[serde(default, skip_serializing_if = "is_false")]
     pub all: bool,
@@ -66,7 +66,7 @@ pub struct Notices {
     pub cursor: Cursor,
     /// The keys that have changed since the poll's cursor. A long list may repeat keys.
     #[serde(default, deserialize_with = "bounded::list::<CHANGES_MAX, _, _>")]
-    pub keys: Vec<KeyHash>,
+    pub keys: Vec<KeyId>,
     /// Too many keys have changed, so only those that the poll listed are reported.
     #[serde(default, skip_serializing_if = "is_false")]
     pub partial: bool,

@@ -1,4 +1,6 @@
-//! `SCAN` cursors, which need no state in the gateway.
+//! `SCAN` cursors. Outside [key groups](grouped), they need no state in the gateway.
+
+pub mod grouped;
 
 /// The top 53 bits of a ring position. Some clients keep a cursor in a floating-point number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

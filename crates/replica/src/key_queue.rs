@@ -2,7 +2,7 @@
 //! them costs at most a preempted round. See [`annulet_protocol::key_queue`].
 
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::key_queue::{POLL_MS, Queue, Queued, TURN_MS_MAX};
 use annulet_protocol::message::{Answer, Refusal, RefusalKind};
@@ -18,7 +18,7 @@ pub type Answers<R> = Vec<(R, Answer)>;
 
 /// All queues of one node. Times are monotonic milliseconds.
 #[derive(Debug)]
-pub struct KeyQueues<R>(BTreeMap<KeyHash, KeyQueue<R>>);
+pub struct KeyQueues<R>(BTreeMap<KeyId, KeyQueue<R>>);
 
 #[derive(Debug)]
 struct KeyQueue<R> {
@@ -46,15 +46,19 @@ impl<R> Default for KeyQueues<R> {
 
 impl<R> KeyQueues<R> {
     /// Takes a request, which is answered now or by a later call.
-    pub fn handle(&mut self, hash: KeyHash, asked: &Queue, request: R, now_ms: u64) -> Answers<R> {
+    pub fn handle(&mut self, key_id: KeyId, asked: &Queue, request: R, now_ms: u64) -> Answers<R> {
         if let Some(ballot) = asked.release {
-            let mut answers = self.release(hash, asked.ticket, ballot, now_ms);
+            let mut answers = self.release(key_id, asked.ticket, ballot, now_ms);
             answers.push((request, Answer::Queued(Queued::default())));
             return answers;
         }
         let turn_ms = u64::from(asked.turn_ms.min(TURN_MS_MAX));
-        let Some(queue) = self.0.get_mut(&hash).filter(|queue| queue.is_busy(now_ms)) else {
-            return vec![(request, self.open(hash, asked.ticket, turn_ms, now_ms))];
+        let Some(queue) = self
+            .0
+            .get_mut(&key_id)
+            .filter(|queue| queue.is_busy(now_ms))
+        else {
+            return vec![(request, self.open(key_id, asked.ticket, turn_ms, now_ms))];
         };
         if queue.holder == asked.ticket && now_ms < queue.expires_ms {
             return vec![(request, queue.grant())];
@@ -72,31 +76,31 @@ impl<R> KeyQueues<R> {
             answer_by_ms: now_ms + POLL_MS,
         };
         queue.waiters.insert(place, waiter);
-        self.handle_timer(hash, now_ms)
+        self.handle_timer(key_id, now_ms)
     }
 
     /// Ends a ticket's turn, or its wait.
     pub fn release(
         &mut self,
-        hash: KeyHash,
+        key_id: KeyId,
         ticket: OpId,
         ballot: Ballot,
         now_ms: u64,
     ) -> Answers<R> {
-        if let Some(queue) = self.0.get_mut(&hash) {
+        if let Some(queue) = self.0.get_mut(&key_id) {
             queue.waiters.retain(|waiter| waiter.ticket != ticket);
             if queue.holder == ticket {
                 queue.expires_ms = 0;
                 queue.ballot = ballot;
             }
         }
-        self.handle_timer(hash, now_ms)
+        self.handle_timer(key_id, now_ms)
     }
 
     /// Passes on an expired turn, and answers the requests that have been held long enough.
-    pub fn handle_timer(&mut self, hash: KeyHash, now_ms: u64) -> Answers<R> {
+    pub fn handle_timer(&mut self, key_id: KeyId, now_ms: u64) -> Answers<R> {
         let mut answers = Answers::new();
-        let Some(queue) = self.0.get_mut(&hash) else {
+        let Some(queue) = self.0.get_mut(&key_id) else {
             return answers;
         };
         if queue.expires_ms <= now_ms {
@@ -116,16 +120,16 @@ impl<R> KeyQueues<R> {
     }
 
     /// When [`KeyQueues::handle_timer`] is due for this ticket. `None`: it is not waiting.
-    pub fn next_wake_ms(&self, hash: KeyHash, ticket: OpId) -> Option<u64> {
-        let queue = self.0.get(&hash)?;
+    pub fn next_wake_ms(&self, key_id: KeyId, ticket: OpId) -> Option<u64> {
+        let queue = self.0.get(&key_id)?;
         let own = queue.waiters.iter().filter(|w| w.ticket == ticket);
         own.map(|w| w.answer_by_ms.min(queue.expires_ms)).min()
     }
 
-    fn open(&mut self, hash: KeyHash, holder: OpId, turn_ms: u64, now_ms: u64) -> Answer {
+    fn open(&mut self, key_id: KeyId, holder: OpId, turn_ms: u64, now_ms: u64) -> Answer {
         let ballot = self
             .0
-            .remove(&hash)
+            .remove(&key_id)
             .map(|idle| idle.ballot)
             .unwrap_or_default();
         if self.0.len() >= KEYS_MAX {
@@ -140,7 +144,7 @@ impl<R> KeyQueues<R> {
             ballot,
             waiters: VecDeque::new(),
         };
-        self.0.insert(hash, queue);
+        self.0.insert(key_id, queue);
         Answer::Queued(Queued {
             granted: true,
             rivals: 0,
@@ -172,7 +176,7 @@ fn full() -> Answer {
 mod tests {
     use super::*;
 
-    const KEY: KeyHash = KeyHash(0);
+    const KEY: KeyId = KeyId(0);
 
     fn join(sequence: u64, age_ms: u32) -> Queue {
         Queue {
@@ -220,12 +224,12 @@ mod tests {
             ..join(n, u32::MAX)
         };
         for n in 0..KEYS_MAX as u64 {
-            queues.handle(KeyHash(n), &endless(0), 0, 0);
+            queues.handle(KeyId(n), &endless(0), 0, 0);
         }
         for n in 1..=WAITERS_MAX as u64 {
             assert_eq!(queues.handle(KEY, &endless(n), n, 0), []);
         }
-        let other = KeyHash(u64::MAX);
+        let other = KeyId(u64::MAX);
         let last = endless(u64::MAX);
         for key in [KEY, other] {
             assert_eq!(queues.handle(key, &last, 0, 0), [(0, full())]);

@@ -534,6 +534,7 @@ impl MetadataLog {
             entries_max: EPOCHS_MAX,
             bytes_max: SENT_BYTES_MAX,
             is_short: false,
+            group: None,
         };
         let slice = store.range(Family::Notes, &span)?;
         let entries = slice.entries.into_iter();

@@ -15,7 +15,7 @@
 //! | lost ranges are dropped, and gained ones cleared | `drop_range` |
 //! | a write at or below the `closed` mark is not stored | `late` |
 //! | writes that are not handed off yet are reported to the replicas | `pending` |
-//! | a bucket at its quota does not grow | `quota` |
+//! | a bucket at its quota, or a group at its limit, does not grow | `quota` |
 //! | replicas compare ranges and exchange records | `anti_entropy` |
 //! | a replica of a strong key is a Paxos acceptor | `strong` |
 //!
@@ -72,6 +72,7 @@ use bytes::Bytes;
 use draft::Draft;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
+pub use page::ScanCounts;
 pub(crate) use pending::Rescued;
 use place::KeyLocation;
 pub use prefetch::Prefetch;
@@ -126,7 +127,7 @@ pub struct RequestContext<'a> {
     pub time_confirmed: bool,
     /// Whether the disk is so full that only deletes, repairs and writes that free space pass.
     pub disk_full: bool,
-    /// The quotas that this node's shares have reached.
+    /// The limits that this node's shares and groups have reached, in order.
     pub full_quotas: &'a [FullQuota],
     /// This node's view.
     pub view: &'a View,
@@ -177,6 +178,7 @@ impl Decided {
     /// that store them.
     pub fn index(&mut self, fingerprints: &Fingerprints, view: &View) {
         fingerprints.apply(&self.replaced, &mut self.batch);
+        fingerprints.count_growth(view, &self.replaced);
         for cleared in self.ready.iter().filter(|gained| gained.is_whole()) {
             fingerprints.clear(view, cleared.from, cleared.until, &mut self.batch);
         }
@@ -306,13 +308,24 @@ impl Replica {
         context: RequestContext<'a>,
         scans: impl IntoIterator<Item = (u64, &'a Scan)>,
     ) -> ReadAnswers {
+        self.scan_counting(store, context, scans, &mut ScanCounts::default())
+    }
+
+    /// Like [`Self::scan`], and counts the records of the pages that it returns.
+    pub fn scan_counting<'a>(
+        &self,
+        store: &impl Store,
+        context: RequestContext<'a>,
+        scans: impl IntoIterator<Item = (u64, &'a Scan)>,
+        counts: &mut ScanCounts,
+    ) -> ReadAnswers {
         let mut read = ReadAnswers {
             answers: Vec::new(),
             touched: Vec::new(),
             corrupt: Vec::new(),
         };
         for (epoch, scan) in scans {
-            let page = self.page(store, context, epoch, scan, &mut read);
+            let page = self.page(store, context, epoch, scan, &mut read, counts);
             let answer = page.map_or_else(Answer::Refused, Answer::Page);
             read.answers.push(answer);
         }

@@ -7,14 +7,19 @@
 //! chance. It uses the share of all the ranges that it will have or had, so the bucket can exceed
 //! its limit until the data has moved.
 //!
+//! A large group is not spread evenly. Its replicas count only their share of their largest one, so
+//! that they are not full long before the bucket is. That at most doubles what a node holds.
+//!
 //! # Layout
 //! - this file: a node's share of a bucket, and its usage
 //! - [`eviction`]: the choice of values to evict; [`recency`]: the times of recent reads
 //! - `residents`: finds the values among many headers
 //! - [`expiry`]: the search for expired values
+//! - [`groups`]: the sizes of large groups, which have a limit of their own
 
 pub mod eviction;
 pub mod expiry;
+pub mod groups;
 pub mod recency;
 pub(crate) mod residents;
 
@@ -130,17 +135,29 @@ impl Share {
         let mut bytes = 0;
         let mut keys = 0;
         let mut entries = 0;
+        let mut largest = 0;
         for totals in self.ranges.iter().filter_map(|range| local.totals(*range)) {
             indexed += 1;
             bytes += totals.bytes;
             keys += totals.keys;
             entries += totals.entries;
+            largest = totals.bytes.max(largest);
         }
         let all = self.ranges.len() as u64;
         let shared = all.max(self.settled_ranges);
+        let share_of = |bytes| scale(bytes, shared, local.partitions().into());
+        let limit_bytes = share_of(max_bytes);
+        // What the largest range has above the mean of the others stands for the largest group.
+        let is_grouped = |range: &RangeId| local.context.view.groups(range.bucket).is_some();
+        let skew = if indexed > 1 && self.ranges.front().is_some_and(is_grouped) {
+            largest - (bytes - largest) / (indexed - 1)
+        } else {
+            0
+        };
+        let counted = share_of(skew).max(skew.saturating_sub(limit_bytes));
         Usage {
-            bytes: scale(bytes, all, indexed),
-            limit_bytes: scale(max_bytes, shared, local.partitions().into()),
+            bytes: scale(bytes - skew, all, indexed) + counted,
+            limit_bytes,
             keys: scale(keys, all, indexed),
             headers: scale(entries.saturating_sub(keys), all, indexed),
             is_estimate: indexed < all,
@@ -158,7 +175,11 @@ impl Share {
     fn page(&mut self, local: &Local<'_, impl Store>, range: RangeId) -> Slice {
         let most = Size::new(PAGE, ROUTINE_STEP.bytes);
         let page = read(local.store, local.partitions(), range, &self.after, most);
-        let page = page.unwrap_or_default();
+        self.advance(page.unwrap_or_default())
+    }
+
+    /// Moves the cursor to the end of a page.
+    fn advance(&mut self, page: Slice) -> Slice {
         let last = page.entries.last().filter(|_| page.cut);
         self.after = last.map(|(key, _)| key.clone()).unwrap_or_default();
         page

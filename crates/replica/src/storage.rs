@@ -69,7 +69,7 @@ pub enum StoreError {
     Failed(String),
 }
 
-/// A key range of one family, to read in key order.
+/// A key range of one family, to read in key order unless `group` says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// Restricts a span of [`Family::Records`] to one bucket, so that reading it costs only what
@@ -86,6 +86,17 @@ pub struct Span {
     pub bytes_max: usize,
     /// It probably holds too little for reading ahead, whatever its limits.
     pub is_short: bool,
+    /// Set for a client's scan of one group, whose records are worth caching. It requires `bucket`.
+    pub group: Option<Direction>,
+}
+
+/// The order in which a span is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the lower bound.
+    Ascending,
+    /// From the upper bound.
+    Descending,
 }
 
 impl Span {
@@ -98,6 +109,7 @@ impl Span {
             entries_max,
             bytes_max,
             is_short: false,
+            group: None,
         }
     }
 
@@ -116,6 +128,7 @@ impl Span {
             entries_max,
             bytes_max,
             is_short: false,
+            group: None,
         }
     }
 
@@ -135,6 +148,22 @@ impl Span {
             from: self.from.max(from),
             ..self
         }
+    }
+
+    /// The same span, ending with `last` unless that is empty.
+    #[must_use]
+    pub fn through(self, last: &[u8]) -> Self {
+        if last.is_empty() {
+            return self;
+        }
+        self.before([last, &[0]].concat().into())
+    }
+
+    /// The same span, ending before `key`.
+    #[must_use]
+    pub fn before(self, key: Bytes) -> Self {
+        let until = Some(self.until.map_or(key.clone(), |until| until.min(key)));
+        Self { until, ..self }
     }
 }
 
@@ -181,7 +210,7 @@ pub(crate) fn any_note(
 /// The entries read from a span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slice {
-    /// Keys and values, in key order.
+    /// Keys and values, in the order of the span.
     pub entries: Vec<(Bytes, Bytes)>,
     /// Whether a limit was reached, so that more entries may follow.
     pub cut: bool,

@@ -3,14 +3,16 @@
 //! Requests are counted with the Misra-Gries algorithm (1982): a count is too low by at most one in
 //! [`COUNTERS_MAX`] of all requests. Sizes come from the counted keys and a part of each bucket.
 
+mod groups;
 mod load;
 
+pub use groups::add_groups;
 pub use load::{Calls, Loads};
 
 use crate::storage::layout;
 use crate::storage::{Family, Span, Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
+use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key};
 use annulet_protocol::message::{Hint, Operation, Read, Touch, Write};
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::siblings::message::{AssignDot, Merge};
@@ -29,7 +31,7 @@ const BYTES_MAX: usize = 32 << 20;
 /// The request counts of one sample.
 #[derive(Debug, Default)]
 pub struct Sample {
-    keys: BTreeMap<KeyHash, Counter>,
+    keys: BTreeMap<KeyId, Counter>,
     /// The load by bucket and by certificate.
     pub loads: Loads,
 }
@@ -57,14 +59,14 @@ impl Sample {
         if key.len() > annulet_protocol::limits::KEY_BYTES_MAX {
             return;
         }
-        let hash = view.hash(bucket, key);
-        if self.keys.len() >= COUNTERS_MAX && !self.keys.contains_key(&hash) {
+        let id = view.key_id(bucket, key);
+        if self.keys.len() >= COUNTERS_MAX && !self.keys.contains_key(&id) {
             return self.keys.retain(|_, counter| {
                 counter.weight -= 1;
                 counter.weight > 0
             });
         }
-        let counter = self.keys.entry(hash).or_insert_with(|| Counter {
+        let counter = self.keys.entry(id).or_insert_with(|| Counter {
             weight: 0,
             usage: usage(bucket, key, 0),
         });
@@ -88,11 +90,11 @@ impl Sample {
         let mut top = TopKeys::default();
         top.buckets = self.loads.buckets.busiest();
         top.certificates = self.loads.certificates.busiest();
-        for (hash, Counter { usage, .. }) in &self.keys {
+        for Counter { usage, .. } in self.keys.values() {
             let Some(bucket) = view.bucket(usage.bucket) else {
                 continue;
             };
-            let key = storage_key(*hash, usage.bucket, &usage.key);
+            let key = view.hasher(usage.bucket).storage_key(&usage.key);
             let entry = store
                 .read(Family::Records, &[key])
                 .pop()
@@ -123,7 +125,9 @@ impl Sample {
                 for (key, entry) in slice.entries {
                     bytes = bytes.saturating_sub(key.len() + entry.len());
                     if let Some((hash, number, key)) = parse_storage_key(&key)
-                        && !self.keys.contains_key(&hash)
+                        && !self
+                            .keys
+                            .contains_key(&view.hasher(number).id_at(hash, key))
                         && let Some(size) = size(bucket.mode, entry, now_ms)
                     {
                         keep_if_large(&mut top.largest, size, || usage(number, key, size));

@@ -7,7 +7,7 @@ use crate::repair::digest::Digest;
 use crate::repair::fingerprints::Replaced;
 use crate::storage::layout::register;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::watch::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices};
 use bytes::Bytes;
@@ -36,10 +36,10 @@ pub struct Ticket {
 #[derive(Debug)]
 struct Log<W> {
     end: Cursor,
-    changes: VecDeque<KeyHash>,
+    changes: VecDeque<KeyId>,
     polls: BTreeMap<u64, OpenPoll<W>>,
     /// The polls by the keys that they list, so that a write does not visit the other polls.
-    by_key: BTreeSet<(KeyHash, u64)>,
+    by_key: BTreeSet<(KeyId, u64)>,
     /// The polls that any change wakes.
     for_all: BTreeSet<u64>,
     used_ms: u64,
@@ -48,7 +48,7 @@ struct Log<W> {
 #[derive(Debug)]
 struct OpenPoll<W> {
     /// Sorted.
-    keys: Vec<KeyHash>,
+    keys: Vec<KeyId>,
     all: bool,
     whole_log: bool,
     /// Present until there is something to report.
@@ -142,7 +142,7 @@ impl<W> ChangeLogs<W> {
         let reset = changes.is_none();
         let is_long = poll.all && changes.as_ref().is_some_and(|all| all.len() > KEYS_MAX);
         let partial = is_long && !poll.whole_log;
-        let is_wanted = |key: &KeyHash| (poll.all && !partial) || poll.lists(*key);
+        let is_wanted = |key: &KeyId| (poll.all && !partial) || poll.lists(*key);
         let mut keys: Vec<_> = changes.into_iter().flatten().filter(is_wanted).collect();
         // Writers wait for the logs, so a long reply is only copied.
         if partial || !is_long {
@@ -160,7 +160,7 @@ impl<W> ChangeLogs<W> {
     }
 
     /// Records a committed change, and adds the wakers of the polls that report it to `woken`.
-    pub fn append(&mut self, key: KeyHash, bucket: u32, woken: &mut Vec<W>) {
+    pub fn append(&mut self, key: KeyId, bucket: u32, woken: &mut Vec<W>) {
         let Some(log) = self.logs.get_mut(&bucket) else {
             return;
         };
@@ -228,7 +228,7 @@ impl<W> Log<W> {
     }
 
     /// The changes from a cursor on, if the log has all of them.
-    fn since(&self, cursor: Option<Cursor>) -> Option<impl ExactSizeIterator<Item = KeyHash>> {
+    fn since(&self, cursor: Option<Cursor>) -> Option<impl ExactSizeIterator<Item = KeyId>> {
         let cursor = cursor.filter(|cursor| cursor.log == self.end.log)?;
         let count = usize::try_from(self.end.next.checked_sub(cursor.next)?).ok()?;
         let first = self.changes.len().checked_sub(count)?;
@@ -237,7 +237,7 @@ impl<W> Log<W> {
 }
 
 impl<W> OpenPoll<W> {
-    fn lists(&self, key: KeyHash) -> bool {
+    fn lists(&self, key: KeyId) -> bool {
         self.keys.binary_search(&key).is_ok()
     }
 }

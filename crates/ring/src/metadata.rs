@@ -255,7 +255,9 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             view.tip.features.set_grace_ms(*number, GRACE_MS);
             view.tip.features.set_size_limit(*number, None);
             view.tip.features.set_bucket_regions(*number, Vec::new());
+            view.tip.features.set_groups(*number, None);
         }
+        BucketChange::Groups(groups) => view.tip.features.set_groups(groups.number, Some(*groups)),
         BucketChange::Regions(BucketRegions { number, regions }) => {
             bucket_mut(view, *number)?;
             view.tip

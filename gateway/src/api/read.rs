@@ -67,17 +67,19 @@ impl Api {
     }
 
     pub(super) async fn list(&self, bucket: &Bucket, request: &Parts) -> Result<Response, Refusal> {
-        let query = Query::parse(request.uri.query(), &["prefix", "limit", "cursor", "level"])?;
-        let defaults = ScanOptions::default();
+        let query = Query::parse(request.uri.query(), &LIST_PARAMETERS)?;
+        let limit = query.parsed("limit", limit)?;
+        let limit = limit.unwrap_or(ScanOptions::default().page_entries);
         let options = ScanOptions {
             keys_only: true,
             prefix: Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default()),
-            page_entries: query
-                .parsed("limit", limit)?
-                .unwrap_or(defaults.page_entries),
+            page_entries: limit,
             cursor: query.parsed("cursor", str::parse::<String>)?,
             level: query.parsed("level", str::parse)?,
             timeout: self.timeout,
+            limit: Some(limit.into()),
+            reverse: query.parsed("reverse", str::parse)?.unwrap_or(false),
+            start_after: query.bytes("start_after").map(Bytes::copy_from_slice),
         };
         let _admitted = self.reads.admit_listing(bucket).await?;
         let start = options.cursor.clone();
@@ -131,4 +133,12 @@ fn limit(text: &str) -> Result<u32, String> {
     limit.ok_or_else(|| format!("expected a number from 1 to {PAGE_ENTRIES_MAX}"))
 }
 
+const LIST_PARAMETERS: [&str; 6] = [
+    "prefix",
+    "start_after",
+    "reverse",
+    "limit",
+    "cursor",
+    "level",
+];
 const EXPIRES_AT_MS: HeaderName = HeaderName::from_static("annulet-expires-at-ms");

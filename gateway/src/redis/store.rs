@@ -3,10 +3,12 @@
 //! - `key`: the operations of one key; `write`: single writes and their outcomes
 //! - `queue`: combines the writes that wait for a key
 //! - `batch`: several keys, and transactions; `keyspace`: scans and flushes; `rename`
+//! - `groups`: the pages of `SCAN` in a bucket with key groups
 //! - `failure`: error replies
 
 mod batch;
 mod failure;
+mod groups;
 mod key;
 mod keyspace;
 mod queue;
@@ -25,11 +27,12 @@ use crate::permits::Permits;
 use crate::reads::Reads;
 use annulet::{Bucket, BucketOptions, Client, Entry, Error, ErrorKind, Mode};
 use annulet_protocol::limits::KEY_BYTES_MAX;
+use annulet_redis::cursor::grouped::Bookmarks;
 use annulet_redis::plan::{Consistency, Rules};
 use annulet_redis::{Command, Reason, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 /// The bucket behind a database number.
@@ -88,6 +91,7 @@ pub(super) struct Store {
     /// The keys that multi-key commands have in flight.
     fan_out: Permits,
     queues: Queues,
+    bookmarks: Mutex<Bookmarks>,
     script_threads: Threads,
     metrics: Arc<RedisMetrics>,
     wait: Duration,
@@ -148,6 +152,7 @@ impl Store {
             budget,
             fan_out: Permits::new(FAN_OUT_MAX),
             queues: Queues::default(),
+            bookmarks: Mutex::new(Bookmarks::new(clock::since_epoch().as_nanos() as u32)),
             script_threads: Threads::new(metrics.abandoned_scripts.clone()),
             metrics,
             wait,

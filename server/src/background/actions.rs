@@ -11,7 +11,7 @@ use crate::peers::request::ask_under;
 use crate::state::State;
 use crate::storage::ErasureStep;
 use annulet_protocol::codec;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::NodeId;
 use annulet_replica::fair::{Flow, Priority};
 use annulet_replica::repair::maintenance::Maintenance;
@@ -124,7 +124,7 @@ async fn erase(state: &Arc<State>, position: Bytes) -> Ended {
     }
 }
 
-async fn ask_reads(state: &State, peer: NodeId, keys: &[KeyHash]) -> Ended {
+async fn ask_reads(state: &State, peer: NodeId, keys: &[KeyId]) -> Ended {
     let view = state.view();
     let message = (READS_PATH, codec::encode(&recency::question(keys)));
     let limits = (READS_TIMEOUT, MESSAGE_BYTES_MAX);

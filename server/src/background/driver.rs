@@ -110,7 +110,10 @@ where
 async fn woken(state: &State, kind: Kind) {
     match kind {
         Kind::Forwarding => state.pipeline.forwarding_queued().await,
-        Kind::Eviction => state.meters.demanded.notified().await,
+        Kind::Eviction => tokio::select! {
+            () = state.meters.demanded.notified() => {}
+            () = state.pipeline.ranges().groups_changed.notified() => {}
+        },
         _ => state.background.wakes[kind as usize].notified().await,
     }
 }

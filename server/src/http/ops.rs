@@ -303,7 +303,8 @@ async fn run(
     let Connection { state, shared, .. } = connection;
     let scope = connection.origin.caller.scope();
     let view = state.view();
-    let (routes, delegated) = screen::divide(&view, scope, &mut request.operations);
+    let knows_groups = request.groups || is_peer;
+    let (routes, delegated) = screen::divide(&view, scope, knows_groups, &mut request.operations);
     for refusal in routes.refusals() {
         state.metrics.count_refusal(refusal.kind);
     }
@@ -313,9 +314,9 @@ async fn run(
     }
     let mut answered = match &request.operations[..] {
         [Operation::Queue(asked)] => {
-            let hash = view.hash(asked.bucket, &asked.key);
+            let key_id = view.key_id(asked.bucket, &asked.key);
             Answered {
-                answers: vec![Box::pin(shared.turns.answer(hash, asked)).await],
+                answers: vec![Box::pin(shared.turns.answer(key_id, asked)).await],
                 shares: Default::default(),
                 may_have_written: true,
             }

@@ -1,9 +1,10 @@
 //! Divides a request's operations into those for the pipeline, those that are delegated to this
-//! node, and those that the caller's scope forbids. Their answers are joined again in order.
+//! node, and those that the caller's scope or version forbids. Their answers are joined again in
+//! order.
 
 use crate::access::Scope;
 use crate::delegate::is_delegated;
-use annulet_protocol::message::{Answer, Operation, Refusal};
+use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};
 use annulet_protocol::view::View;
 
 /// Where each operation of a request went. Empty if all went to the pipeline.
@@ -21,13 +22,20 @@ enum Route {
 pub(super) fn divide(
     view: &View,
     scope: Option<&Scope>,
+    knows_groups: bool,
     operations: &mut Vec<Operation>,
 ) -> (Routes, Vec<Operation>) {
     let mut routes = Vec::new();
     let mut delegated = Vec::new();
-    if scope.is_some() || operations.iter().any(is_delegated) {
+    let outdated = |operation: &Operation| match knows_groups {
+        true => None,
+        false => refusal_of_older_client(view, operation),
+    };
+    let is_special = |operation| is_delegated(operation) || outdated(operation).is_some();
+    if scope.is_some() || operations.iter().any(is_special) {
         for operation in std::mem::take(operations) {
-            if let Some(refusal) = scope.and_then(|scope| scope.refusal(view, &operation)) {
+            let forbidden = scope.and_then(|scope| scope.refusal(view, &operation));
+            if let Some(refusal) = forbidden.or_else(|| outdated(&operation)) {
                 routes.push(Route::Refused(refusal));
             } else if is_delegated(&operation) {
                 routes.push(Route::Delegated);
@@ -39,6 +47,17 @@ pub(super) fn divide(
         }
     }
     (Routes(routes), delegated)
+}
+
+/// Refuses a grouped bucket, whose keys such a client would send to the wrong replicas. The client
+/// does not retry this kind of refusal.
+fn refusal_of_older_client(view: &View, operation: &Operation) -> Option<Refusal> {
+    let bucket = view.bucket(view.groups(operation.bucket()?)?.number)?;
+    let why = format!(
+        "bucket `{}` has key groups, which need a client of version 0.8.0 or later",
+        bucket.name
+    );
+    Some(Refusal::new(RefusalKind::WrongMode, why))
 }
 
 impl Routes {

@@ -11,7 +11,7 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::{FailureKind, Operation};
 use annulet_protocol::top::SAMPLE_MS_MAX;
 use annulet_protocol::view::View;
-use annulet_replica::top::{Calls, Sample};
+use annulet_replica::top::{Calls, Sample, add_groups};
 use http::{StatusCode, Uri};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -93,12 +93,13 @@ pub(super) async fn answer(connection: &Connection, uri: &Uri) -> Result<Respons
     let sample = std::mem::take(&mut *shared.sampler.lock());
     let top = in_store(state, move |state| {
         let _running = running;
-        sample.finish(
-            &Plain(state.pipeline.engine()),
-            &state.view(),
-            KeyHash(random::spread()),
-            state.pipeline.clock().now_ms(),
-        )
+        let store = &Plain(state.pipeline.engine());
+        let view = &state.view();
+        let now_ms = state.pipeline.clock().now_ms();
+        let mut top = sample.finish(store, view, KeyHash(random::spread()), now_ms)?;
+        let fingerprints = &state.pipeline.ranges().fingerprints;
+        let sizes = &state.workers().groups;
+        add_groups(&mut top, store, (view, state.node), fingerprints, sizes).map(|()| top)
     });
     let top = top
         .await

@@ -14,12 +14,15 @@ use annulet_ring::rebalance::controller::leads;
 use arc_swap::ArcSwapOption;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The most members that are asked for their level at a time.
 const ASKED_MAX: usize = 64;
 /// The pause between two attempts to reach the minimum level.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The pause before the first attempt to reach a higher level. It doubles up to the heartbeat
+/// interval, so that a new cluster has every feature soon after its last node has started.
+const FIRST_DELAY: Duration = Duration::from_millis(50);
 
 /// The feature levels of this node and of its peers.
 #[derive(Debug)]
@@ -74,10 +77,13 @@ pub(super) async fn run(state: &Arc<State>) {
         if let Some(why) = why.filter(|why| before.as_ref() != Some(why)) {
             tracing::warn!(%why, "this node cannot serve yet");
         }
-        sleep(RETRY_DELAY).await;
+        timeout(RETRY_DELAY, await_minimum(state)).await.ok();
     }
+    let mut delay = FIRST_DELAY;
     while is_below_own(state) {
-        sleep(Duration::from_millis(state.limits.hello_ms)).await;
+        delay = delay.min(Duration::from_millis(state.limits.hello_ms));
+        sleep(delay).await;
+        delay *= 2;
         if leads(&state.view(), state.node, |n| state.peers.is_in_touch(n)) {
             attempt(state).await;
         }

@@ -57,6 +57,7 @@ pub(crate) fn request(
         budget_ms: budget.as_millis() as u32,
         bulk: false,
         to: Some(to),
+        groups: false,
         operations,
     }
 }

@@ -9,6 +9,7 @@ use annulet_replica::rules::FullQuota;
 use annulet_replica::storage::{Store, StoreError};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
+use tokio::sync::Notify;
 
 #[derive(Debug, Default)]
 pub(crate) struct Ranges {
@@ -17,6 +18,8 @@ pub(crate) struct Ranges {
     pub(crate) fingerprints: Fingerprints,
     /// Replaced by the task that measures the buckets.
     pub(crate) full_quotas: ArcSwap<Vec<FullQuota>>,
+    /// Wakes that task after a write to a group that may be large.
+    pub(crate) groups_changed: Notify,
 }
 
 impl Ranges {
@@ -40,6 +43,7 @@ impl Ranges {
             marks,
             fingerprints,
             full_quotas: ArcSwap::default(),
+            groups_changed: Notify::new(),
         })
     }
 

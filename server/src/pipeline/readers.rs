@@ -13,13 +13,15 @@ use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_replica::fair::{Flow, PAGES_MAX, Size, Turns};
-use annulet_replica::rules::{ReadAnswers, RequestContext};
+use annulet_replica::rules::{ReadAnswers, RequestContext, ScanCounts};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The most reads that the caller's task tries in memory. More would delay its other requests.
 const IN_MEMORY_MAX: usize = 512;
+/// The same for scans of groups.
+const SCANS_IN_MEMORY_MAX: usize = 16;
 
 /// One kind of read operation.
 pub(super) trait Query: Send + Sync + Sized + 'static {
@@ -27,6 +29,11 @@ pub(super) trait Query: Send + Sync + Sized + 'static {
     const IS_PAGE: bool = true;
 
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers;
+
+    /// Whether the caller's task tries to answer them from memory.
+    fn tries_memory(all: &[Self]) -> bool {
+        !Self::IS_PAGE && all.len() <= IN_MEMORY_MAX
+    }
 
     fn reads_hint(&self) -> bool {
         false
@@ -78,17 +85,17 @@ impl Pipeline {
             return Ok((refuse_all(count, &too_late()), None));
         }
         let memory = Reservation::new(Arc::clone(&parts.memory));
-        let mut read = if Q::IS_PAGE || count > IN_MEMORY_MAX {
-            refused(count, &Refusal::new(RefusalKind::Overloaded, ""))
-        } else {
+        let mut read = if Q::tries_memory(&queries) {
             self.shared.answer(&queries, epoch, Tier::Memory, &memory)
+        } else {
+            refused(count, &Refusal::new(RefusalKind::Overloaded, ""))
         };
         let mut answers = read.answers.iter();
         queries.retain(|_| answers.next().is_some_and(is_miss));
-        parts
-            .metrics
-            .reads_from_memory
-            .inc_by((count - queries.len()) as u64);
+        if !Q::IS_PAGE {
+            let hits = count - queries.len();
+            parts.metrics.reads_from_memory.inc_by(hits as u64);
+        }
         let share = if queries.is_empty() {
             memory.take()
         } else {
@@ -282,7 +289,18 @@ impl Query for ReadRegister {
 impl Query for Scan {
     fn answer(all: &[Self], at: Context<'_>) -> ReadAnswers {
         let all = all.iter().map(|scan| (at.epoch, scan));
-        at.shared.parts.replica.scan(at.store, at.context, all)
+        let parts = &at.shared.parts;
+        let mut counts = ScanCounts::default();
+        let read = parts
+            .replica
+            .scan_counting(at.store, at.context, all, &mut counts);
+        parts.metrics.scan_examined.inc_by(counts.examined);
+        parts.metrics.scan_returned.inc_by(counts.returned);
+        read
+    }
+
+    fn tries_memory(all: &[Self]) -> bool {
+        all.len() <= SCANS_IN_MEMORY_MAX && all.iter().all(|scan| scan.from == scan.until)
     }
 }
 

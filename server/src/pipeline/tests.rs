@@ -675,6 +675,7 @@ fn first_page(bench: &Bench) -> Operation {
         bytes_max: 1_000,
         value_bytes_max: 0,
         prefix: Bytes::new(),
+        reverse: false,
     })
 }
 

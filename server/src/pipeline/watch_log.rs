@@ -4,6 +4,7 @@ use super::Pipeline;
 use crate::{clock, random};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
 use annulet_protocol::watch::{ChangePoll, Notices, WAIT_MS_MAX};
 use annulet_replica::repair::fingerprints::Replaced;
 use annulet_replica::watch::{ChangeLogs, Ticket, is_visible};
@@ -87,14 +88,15 @@ impl Changes {
     }
 
     /// Logs the changes of a batch. Call it once reads can see them.
-    pub(super) fn record(&self, replaced: &[Replaced]) {
+    pub(super) fn record(&self, view: &View, replaced: &[Replaced]) {
         if !self.is_active.load(Ordering::SeqCst) {
             return;
         }
         let mut watched: Vec<_> = self.with_logs(|logs| {
             let each = replaced.iter().filter_map(|one| {
-                let (key, bucket, _) = parse_storage_key(&one.key)?;
-                logs.is_watched(bucket).then_some((key, bucket, one))
+                let (hash, bucket, key) = parse_storage_key(&one.key)?;
+                let id = || view.hasher(bucket).id_at(hash, key);
+                logs.is_watched(bucket).then(|| (id(), bucket, one))
             });
             each.collect()
         });

@@ -268,7 +268,14 @@ impl Writer {
         // Streamed and repaired records must not displace those that clients use.
         let has_clients = writes().any(|writes| !writes.is_exclusive);
         parts.engine.before_write(&decided.batch, has_clients);
+        let group_changes = shared
+            .workers
+            .groups
+            .changes(&served.view, &decided.replaced);
         let decided = shared.commits.commit(shared, decided)?;
+        if shared.workers.record_group_changes(group_changes) {
+            parts.ranges.groups_changed.notify_one();
+        }
         shared.read_aheads.record_write(&decided.batch);
         if !decided.forwarded.is_empty() {
             let mut forwarder = shared.workers.forwarder.lock();
@@ -287,7 +294,7 @@ impl Writer {
         for job in jobs {
             job.answer(&mut answers);
         }
-        shared.changes.record(&decided.replaced);
+        shared.changes.record(&served.view, &decided.replaced);
         parts.engine.after_write(&decided.batch);
         Ok(())
     }

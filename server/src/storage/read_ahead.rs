@@ -209,7 +209,9 @@ impl Store for Prefetched<'_> {
     /// A page keeps the end that it was read with, so it may miss the limits by the changed keys.
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
         let is_same = |read: &Span| {
-            read.bucket == span.bucket && read.from == span.from && read.until == span.until
+            (read.bucket, read.group) == (span.bucket, span.group)
+                && read.from == span.from
+                && read.until == span.until
         };
         match self.results.pages.iter().find(|(read, _)| is_same(read)) {
             Some((_, page)) if family == Family::Records => page.clone(),

@@ -70,7 +70,10 @@ impl Store for Counted<'_> {
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
-        let slice = self.engine.range(family, span)?;
+        let slice = match self.tier {
+            Tier::Memory => self.engine.range_cached(family, span)?,
+            Tier::Disk | Tier::DiskOnce => self.engine.range(family, span)?,
+        };
         let bytes = slice
             .entries
             .iter()

@@ -67,6 +67,7 @@ fn the_store_on_disk_agrees_with_the_store_in_memory() {
             entries_max: choices.of(&[1, 3, 20, usize::MAX]),
             bytes_max: choices.of(&[1, 100, usize::MAX]),
             is_short: false,
+            group: None,
         };
         let found = disk.range(Family::Records, &span).unwrap();
         let expected = memory.range(Family::Records, &span).unwrap();

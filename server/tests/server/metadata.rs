@@ -28,7 +28,7 @@ use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// Three nodes at epoch 2, which has raised the feature level.
+/// Three nodes that have raised the feature level, in one epoch or two.
 async fn three_nodes() -> Many {
     let mut cluster = Many::prepare(3, |config| config);
     cluster.start_all().await;
@@ -73,7 +73,8 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
     let mut admin = cluster.caller(1, "admin").await;
     let before = view(&mut admin).await;
     let first = commit_change(&mut admin, create(1, "carts")).await;
-    assert_eq!((first.epoch, first.bucket.number), (3, 2));
+    let epoch = before.epoch + 1;
+    assert_eq!((first.epoch, first.bucket.number), (epoch, 2));
     // Retrying the same change is idempotent. A different change with that name is refused.
     assert_eq!(commit_change(&mut admin, create(1, "carts")).await, first);
     let conflict = (409, FailureKind::Conflict);
@@ -91,7 +92,7 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         ..SetBucket::default()
     };
     let set = commit_change(&mut admin, asked(4, BucketCommand::Set(set))).await;
-    assert_eq!((set.epoch, set.bucket.ttl_ms), (4, Some(5_000)));
+    assert_eq!((set.epoch, set.bucket.ttl_ms), (epoch + 1, Some(5_000)));
     let mut newest = view(&mut admin).await;
     for at in 0..3 {
         let caller = Mutex::new(cluster.caller(at, "client").await);
@@ -100,7 +101,8 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         let found = deltas(&mut caller, before.point()).await;
         let numbers = found.records.iter().map(|bytes| EpochRecord::decode(bytes));
         let numbers: Vec<_> = numbers.map(|record| record.unwrap().number).collect();
-        assert_eq!((numbers, found.fork, found.first), (vec![3, 4], false, 1));
+        assert_eq!(numbers, [epoch, epoch + 1]);
+        assert_eq!((found.fork, found.first), (false, 1));
     }
     newest.tip.hash.0[0] ^= 1;
     assert!(deltas(&mut admin, newest.point()).await.fork);
@@ -109,7 +111,10 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         number: Some(2),
     };
     let gone = commit_change(&mut admin, asked(5, BucketCommand::Delete(gone))).await;
-    assert_eq!((gone.epoch, gone.bucket.name.as_str()), (5, "carts"));
+    assert_eq!(
+        (gone.epoch, gone.bucket.name.as_str()),
+        (epoch + 2, "carts")
+    );
     let again = commit_change(&mut admin, create(6, "carts")).await;
     assert_eq!(again.bucket.number, 3, "a bucket number must not be reused");
 }
@@ -383,6 +388,7 @@ async fn peer_that_withholds_newer_epochs_does_not_block_a_lookup() {
 async fn unknown_epoch_is_refused_and_its_lookups_are_rate_limited() {
     let cluster = three_nodes().await;
     let mut caller = cluster.caller(0, "client").await;
+    let before = view(&mut caller).await.epoch;
     let mut ahead = request(vec![get("k")]);
     for epoch in 100..150 {
         ahead.epoch = epoch;
@@ -394,7 +400,7 @@ async fn unknown_epoch_is_refused_and_its_lookups_are_rate_limited() {
     }
     let looked = metric(&mut caller, LOOKUPS).await;
     assert!((1..25).contains(&looked), "{looked} lookups");
-    assert_eq!(view(&mut caller).await.epoch, 2);
+    assert_eq!(view(&mut caller).await.epoch, before);
 }
 
 #[tokio::test]

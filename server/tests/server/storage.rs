@@ -446,6 +446,7 @@ fn corrupt_block_does_not_affect_neighboring_blocks() {
             entries_max: 1,
             bytes_max: usize::MAX,
             is_short: false,
+            group: None,
         };
         let slice = store.range(Family::Records, &span);
         let first = slice.map(|slice| slice.entries[0].0.clone());

@@ -20,6 +20,11 @@ from harness import reserve_port
 ATTEMPT_SECONDS = 0.1
 
 
+def encoded(data: str | bytes) -> str:
+    """A key or a value for etcd's JSON gateway."""
+    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
 class Failover(Peer):
     """Its client has one connection, and tries the next node after any failure."""
 
@@ -68,14 +73,13 @@ class EtcdCluster(Failover, Etcd):
         return [status["header"]["member_id"] for status in statuses].index(statuses[0]["leader"])
 
     def send(self, connection: SSLSocket, key: str) -> None:
-        self._post(connection, "kv/put", key=key, value=VALUE)
+        self.post(connection, "kv/put", key=encoded(key), value=encoded(VALUE))
 
     def _status(self, port: int) -> Any:
         with self.connect(port) as connection:
-            return self._post(connection, "maintenance/status")
+            return self.post(connection, "maintenance/status")
 
-    def _post(self, connection: SSLSocket, path: str, **fields: str) -> Any:
-        body = {name: base64.b64encode(text.encode()).decode() for name, text in fields.items()}
+    def post(self, connection: SSLSocket, path: str, **body: object) -> Any:
         http = HTTPConnection(HOST)
         http.sock = connection
         http.request("POST", f"/v3/{path}", json.dumps(body))

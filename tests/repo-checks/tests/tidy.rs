@@ -86,7 +86,7 @@ fn no_source_file_is_longer_than_the_limit() {
     let long = source_files()
         .into_iter()
         // A type stub has the whole API of its module, and generated copies of the docstrings.
-.filter(|file| !file.path.ends_with(".pyi"))
+        .filter(|file| !file.path.ends_with(".pyi") && !file.path.ends_with("node/index.d.ts"))
         .map(|file| (file.text.lines().count(), file.path))
         .filter(|(lines, _)| *lines > FILE_LINES_MAX)
         .map(|(lines, path)| format!("{path}: {lines} lines"))

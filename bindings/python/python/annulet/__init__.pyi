@@ -119,6 +119,8 @@ class Client:
         cache: int | None = None,
         regions: Iterable[str] | None = None,
         if_absent: bool = False,
+        group_by: str | None = None,
+        group_max_bytes: int | None = None,
     ) -> _Call[BucketPolicy]:
         """Creates a bucket, and returns its policy. Requires the role `admin`.
 
@@ -132,10 +134,13 @@ class Client:
         - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
-        - `if_absent`: return an existing bucket of this name and mode, unchanged.
+        - `if_absent`: return an existing bucket of this name, mode and separator, unchanged.
+        - `group_by`: one ASCII character. Keys that agree up to it form a group, which is stored
+          together and can be scanned in order.
+        - `group_max_bytes`: the limit on one copy of each group, by default 1 GiB.
 
-        `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
-        exists, and `InvalidInput` if the policy is invalid.
+        `mode`, `durability`, `merge` and `group_by` cannot be changed later. Raises `Conflict` if
+        the bucket exists, and `InvalidInput` if the policy is invalid.
         """
     def set_bucket(
         self,
@@ -148,12 +153,15 @@ class Client:
         max_bytes: float | None = None,
         evict: bool | None = None,
         regions: Iterable[str] | None = None,
+        group_by: str | None = None,
+        group_max_bytes: int | None = None,
     ) -> _Call[BucketPolicy]:
         """Changes the given settings, and returns the bucket's policy. Requires the role `admin`.
 
         `ttl=math.inf` removes the default TTL. `max_bytes=math.inf` removes the size limit, and
         `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out of regions
-        that are added later. Raises `InvalidInput` if the bucket does not exist.
+        that are added later. Raises `InvalidInput` if the bucket does not exist, or if `group_by`
+        is not its separator, which cannot change.
         """
     def delete_bucket(self, name: str) -> _Call[None]:
         """Permanently deletes a bucket and its data. Requires the role `admin`."""
@@ -668,22 +676,33 @@ class Bucket:
         self,
         *,
         prefix: _Key | None = None,
+        start_after: _Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> Scan[bytes]:
-        """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
+        """Iterates over the bucket's keys. See `Scan` for the guarantees.
 
-        - `prefix`: return only keys that start with this. The nodes still read all keys.
+        - `prefix`: return only keys that start with this. If it contains the bucket's group
+          separator, only that group is read, in byte order. Otherwise the nodes read all keys, and
+          the result is not sorted.
+        - `start_after`: in a group, start after this key, which need not exist.
+        - `reverse`: in a group, return the keys in descending order.
+        - `limit`: end after this many keys, at least 1.
         - `page_entries`: how many entries to fetch at a time, at most 1,024.
-        - `cursor`: resume from the `Scan.cursor` of an earlier scan.
+        - `cursor`: resume from the `Scan.cursor` of an earlier scan of these keys.
         - `timeout`: applies to each request for part of a page.
         """
     def scan_entries(
         self,
         *,
         prefix: _Key | None = None,
+        start_after: _Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: _Level | None = None,
@@ -734,7 +753,8 @@ class Scan(Generic[_T_co]):
         """The position from which a later scan can resume, in any client.
 
         That scan repeats the current page from its start. The cursor is `None` both at the start
-        and at the end: see `is_over`.
+        and at the end: see `is_over`. A scan that has reached its `limit` keeps a cursor if more
+        keys may follow.
         """
     @property
     def is_over(self) -> bool:

@@ -157,6 +157,8 @@ class BucketPolicy:
         max_bytes: int | None = None,
         evict: bool = False,
         regions: list[str] | None = None,
+        group_by: str | None = None,
+        group_max_bytes: int | None = None,
     ) -> BucketPolicy: ...
     @property
     def name(self) -> str:
@@ -198,6 +200,12 @@ class BucketPolicy:
     @property
     def regions(self) -> list[str]:
         """The home regions. Empty if the bucket is stored in every region."""
+    @property
+    def group_by(self) -> str | None:
+        """The separator of the bucket's key groups, or `None` if it has none."""
+    @property
+    def group_max_bytes(self) -> int | None:
+        """The limit on the keys and values in one copy of a group, if the bucket has groups."""
 
 @final
 class BucketMoveStatus:

@@ -341,22 +341,51 @@ class BucketCalls:
         operation = self._native.multi_delete(_many(keys), level, timeout)
         return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
 
-    def scan(self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None):
-        """Iterates over the bucket's keys, which are not sorted. See `Scan` for the guarantees.
+    def scan(
+        self,
+        *,
+        prefix=None,
+        start_after=None,
+        reverse=False,
+        limit=None,
+        page_entries=None,
+        cursor=None,
+        level=None,
+        timeout=None,
+    ):
+        """Iterates over the bucket's keys. See `Scan` for the guarantees.
 
-        - `prefix`: return only keys that start with this. The nodes still read all keys.
+        - `prefix`: return only keys that start with this. If it contains the bucket's group
+          separator, only that group is read, in byte order. Otherwise the nodes read all keys, and
+          the result is not sorted.
+        - `start_after`: in a group, start after this key, which need not exist.
+        - `reverse`: in a group, return the keys in descending order.
+        - `limit`: end after this many keys, at least 1.
         - `page_entries`: how many entries to fetch at a time, at most 1,024.
-        - `cursor`: resume from the `Scan.cursor` of an earlier scan.
+        - `cursor`: resume from the `Scan.cursor` of an earlier scan of these keys.
         - `timeout`: applies to each request for part of a page.
         """
-        native = self._native.scan(True, prefix, page_entries, cursor, level, timeout)
+        native = self._native.scan(
+            True, prefix, page_entries, cursor, level, timeout, start_after, reverse, limit
+        )
         return self._scan(native, cursor, _key)
 
     def scan_entries(
-        self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None
+        self,
+        *,
+        prefix=None,
+        start_after=None,
+        reverse=False,
+        limit=None,
+        page_entries=None,
+        cursor=None,
+        level=None,
+        timeout=None,
     ):
         """Iterates over the bucket's keys and values, with the options of `scan`."""
-        native = self._native.scan(False, prefix, page_entries, cursor, level, timeout)
+        native = self._native.scan(
+            False, prefix, page_entries, cursor, level, timeout, start_after, reverse, limit
+        )
         return self._scan(native, cursor, _whole)
 
     def cached(self, max_stale: Any, max_bytes: int) -> Any:
@@ -485,6 +514,8 @@ class ClientCalls:
         cache=None,
         regions=None,
         if_absent=False,
+        group_by=None,
+        group_max_bytes=None,
     ):
         """Creates a bucket, and returns its policy. Requires the role `admin`.
 
@@ -498,16 +529,18 @@ class ClientCalls:
         - `evict`: evict values at `max_bytes` instead of refusing writes. Only for mode `lww`.
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
-        - `if_absent`: return an existing bucket of this name and mode, unchanged.
+        - `if_absent`: return an existing bucket of this name, mode and separator, unchanged.
+        - `group_by`: one ASCII character. Keys that agree up to it form a group, which is stored
+          together and can be scanned in order.
+        - `group_max_bytes`: the limit on one copy of each group, by default 1 GiB.
 
-        `mode`, `durability` and `merge` cannot be changed later. Raises `Conflict` if the bucket
-        exists, and `InvalidInput` if the policy is invalid.
+        `mode`, `durability`, `merge` and `group_by` cannot be changed later. Raises `Conflict` if
+        the bucket exists, and `InvalidInput` if the policy is invalid.
         """
         policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
         homes = None if regions is None else _many(regions, "region")
-        return self._run(
-            self._native.create_bucket(name, *policy, max_bytes, evict, cache, homes, if_absent)
-        )
+        others = (max_bytes, evict, cache, homes, if_absent, group_by, group_max_bytes)
+        return self._run(self._native.create_bucket(name, *policy, *others))
 
     def set_bucket(
         self,
@@ -520,16 +553,19 @@ class ClientCalls:
         max_bytes=None,
         evict=None,
         regions=None,
+        group_by=None,
+        group_max_bytes=None,
     ):
         """Changes the given settings, and returns the bucket's policy. Requires the role `admin`.
 
         `ttl=math.inf` removes the default TTL. `max_bytes=math.inf` removes the size limit, and
         `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out of regions
-        that are added later. Raises `InvalidInput` if the bucket does not exist.
+        that are added later. Raises `InvalidInput` if the bucket does not exist, or if `group_by`
+        is not its separator, which cannot change.
         """
         changes = (read_level, write_level, ttl, grace, max_bytes, evict)
         homes = None if regions is None else _many(regions, "region")
-        return self._run(self._native.set_bucket(name, *changes, homes))
+        return self._run(self._native.set_bucket(name, *changes, homes, group_by, group_max_bytes))
 
     def delete_bucket(self, name):
         """Permanently deletes a bucket and its data. Requires the role `admin`."""
@@ -622,7 +658,8 @@ class ScanCalls:
         """The position from which a later scan can resume, in any client.
 
         That scan repeats the current page from its start. The cursor is `None` both at the start
-        and at the end: see `is_over`.
+        and at the end: see `is_over`. A scan that has reached its `limit` keeps a cursor if more
+        keys may follow.
         """
         try:
             return self._ready[0][0]
@@ -638,18 +675,15 @@ class ScanCalls:
     def _next(self):
         return self._show(self._ready.popleft()[1])
 
-    def _take(self, number: int, entries: Any, cursor: str | None) -> None:
+    def _take(self, number: int, entries: Any, cursor: str | None, is_last: bool) -> None:
         """Buffers a page, unless a concurrent caller has already done so."""
         with self._taking:
             if number != self._seen + 1:
                 return
             self._seen = number
-            if entries is None:
-                self._is_over = True
-                return
             self._ready.extend((self._after, entry) for entry in entries)
             self._after = cursor
-            self._is_over = cursor is None
+            self._is_over = is_last
 
 
 class ScanIterator:

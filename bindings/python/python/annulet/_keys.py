@@ -53,6 +53,11 @@ class KeyTemplate:
             self._fields.append((field, spec or "", conversion))
             self._texts.append("")
 
+    @property
+    def shared_start(self) -> str:
+        """The text that different keys start with. A template without fields has only one key."""
+        return self._texts[0] if self._fields else ""
+
     def key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
         """The key of a call. Raises `NoKey` if the call cannot be cached."""
         bound = self._signature.bind(*args, **kwargs)

@@ -130,6 +130,8 @@ class Store:
         self._connection = _Connection.shared(settings)
         # Quoted, so that no prefix is the start of another.
         self._prefix = f"{framework.name}/{quote(prefix, safe='')}/".encode()
+        # What all stored keys start with, including the framework's own part.
+        self._shared_start = self._prefix.decode()
 
     async def get(self, key: str, near: NearCache | None = None) -> Entry | None:
         return await self._bucket(near).get(self._key(key))
@@ -255,6 +257,12 @@ class Store:
         store._is_approximate = True
         return store
 
+    def with_key_start(self, text: str) -> Store:
+        """This store, for a caller whose keys all start with `text`."""
+        store = copy(self)
+        store._shared_start += text
+        return store
+
     def may_share_keys(self, other: Store) -> bool:
         """Compares prefixes and bucket names, because two URLs can name one cluster."""
         return self._prefix == other._prefix and self._bucket().name == other._bucket().name
@@ -340,7 +348,19 @@ class Store:
         return stored_key(self._prefix, key)
 
     def _bucket(self, near: NearCache | None = None) -> Bucket:
-        return self._connection.bucket(self._blocking, near)
+        bucket = self._connection.bucket(self._blocking, near)
+        if self._shared_start in self._connection.checked_starts:
+            return bucket
+        return cast(Bucket, _UncheckedBucket(bucket, self._check_groups))
+
+    async def _check_groups(self) -> None:
+        bucket: Any = self._connection.bucket(self._blocking)
+        await bucket._run(bucket._native.find())
+        try:
+            bucket._native.check_prefix(self._shared_start)
+        except InvalidInput as error:
+            raise self._framework.misconfigured(f"Annulet {error.message}") from error
+        self._connection.checked_starts.add(self._shared_start)
 
     def _is_exact(self) -> bool:
         return not (self._is_approximate and self._connection.is_strong is False)
@@ -365,6 +385,26 @@ class Store:
             )
 
 
+class _UncheckedBucket:
+    """Runs a check before each call, because a lazy client learns of its bucket only then."""
+
+    def __init__(self, bucket: Bucket, check: Callable[[], Awaitable[None]]) -> None:
+        self._bucket = bucket
+        self._check = check
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._bucket, name)
+        # `get_or_compute` must work in an outage, and always follows a `get`.
+        if name in ("name", "scan", "get_or_compute"):
+            return member
+
+        async def checked(*arguments: Any, **options: Any) -> Any:
+            await self._check()
+            return await member(*arguments, **options)
+
+        return checked
+
+
 class _Connection:
     """One client per process for all stores with the same settings.
 
@@ -377,6 +417,8 @@ class _Connection:
         _calls.connect(**settings)
         # `None` until a call has shown the bucket's mode.
         self.is_strong: bool | None = None
+        # The key prefixes that do not contain the bucket's group separator.
+        self.checked_starts: set[str] = set()
         self._settings = settings
         # By process. Threads that connect at once must end up with one client, because a near
         # cache sees only the writes of its own.

@@ -40,6 +40,7 @@ def memoize(
 
     - `bucket`: a handle, or a URL, with which each process connects on first use.
     - `key`: a format string over the function's parameters. Their values are percent-encoded.
+      Calls raise `InvalidInput` if the bucket's group separator precedes the first field.
 
     The result is stored as by `put_json`, and is read as the function's return annotation. If
     it would not come back equal, or a field of the key has a type that cannot identify it, the
@@ -142,10 +143,15 @@ class _Cache:
             own.append(result)
             return encode_checked(result, lambda: self.model)
 
-        async def awaitable() -> str:
-            return encode(await call())
+        def checked_call() -> Any:
+            # After a miss the client knows the bucket, unless the cluster is down.
+            bucket._native.check_prefix(self.template.shared_start)
+            return call()
 
-        compute = awaitable if self.is_async else lambda: encode(call())
+        async def awaitable() -> str:
+            return encode(await checked_call())
+
+        compute = awaitable if self.is_async else lambda: encode(checked_call())
         options = {**self._options, "wait": 0} if self._was_lossy else self._options
         try:
             entry: Entry = await bucket.get_or_compute(key, compute, **options)

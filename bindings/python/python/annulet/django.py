@@ -45,8 +45,13 @@ class AnnuletCache(BaseCache):
         options = {name: given[name] for name in given if name not in _IGNORED_OPTIONS}
         ignore = options.pop("IGNORE_EXCEPTIONS", False)
         self._near_cache = NearCache.parse(options.pop("near_cache", None))
-        self._strict_sync = Store(_DJANGO, location, str(self.key_prefix), options, blocking=True)
-        self._strict_async = Store(_DJANGO, location, str(self.key_prefix), options, blocking=False)
+        prefix = str(self.key_prefix)
+        # Django's default key function returns `PREFIX:VERSION:KEY`.
+        start = "" if params.get("KEY_FUNCTION") else f"{prefix}:{self.version}:"
+        self._strict_sync, self._strict_async = (
+            Store(_DJANGO, location, prefix, options, blocking=blocking).with_key_start(start)
+            for blocking in (True, False)
+        )
         self._sync = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_sync, _is_session)
         self._async = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_async, _is_session)
 

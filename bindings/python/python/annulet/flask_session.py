@@ -67,7 +67,8 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         self.__dict__.update(vars(app.session_interface))
         self._app = app
         self._renew_every = renew_every
-        self._sessions = Sessions(self.cache._strict, self._get_store_id, self._dumps, self._loads)
+        store = self.cache._strict.with_key_start(self.key_prefix)
+        self._sessions = Sessions(store, self._get_store_id, self._dumps, self._loads)
 
     def open_session(self, app: Flask, request: Request) -> Any:
         cookie = request.cookies.get(self.get_cookie_name(app), "")

@@ -464,29 +464,38 @@ public final class Bucket: Sendable {
         return try results(each, throwOnError: throwOnError)
     }
 
-    /// Iterates over the bucket's keys, which are not sorted. See ``Scan`` for the guarantees.
+    /// Iterates over the bucket's keys. See ``Scan`` for the guarantees.
     ///
     /// - Parameters:
-    ///   - prefix: Return only keys that start with this. The nodes still read all keys.
+    ///   - prefix: Return only keys that start with this. If it contains the bucket's group
+    ///     separator, only that group is read, in byte order. Otherwise the nodes read all keys,
+    ///     and the result is not sorted.
+    ///   - startAfter: In a group, start after this key, which need not exist.
+    ///   - reverse: In a group, return the keys in descending order.
+    ///   - limit: End after this many keys, at least 1.
     ///   - pageEntries: How many entries to fetch at a time, at most 1,024.
-    ///   - cursor: Resume from the ``Scan/cursor`` of an earlier scan.
+    ///   - cursor: Resume from the ``Scan/cursor`` of an earlier scan of these keys.
     ///   - level: How many replicas must answer.
     ///   - timeout: The deadline of each request for part of a page.
     public func scan(
-        prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
-        level: Level? = nil, timeout: Duration? = nil
+        prefix: (any Key)? = nil, startAfter: (any Key)? = nil, reverse: Bool = false,
+        limit: Int? = nil, pageEntries: Int? = nil, cursor: String? = nil, level: Level? = nil,
+        timeout: Duration? = nil
     ) -> Scan<Data> {
-        let options = scanning(true, prefix, pageEntries, cursor, level, timeout)
+        let options = scanning(
+            true, prefix, startAfter, reverse, limit, pageEntries, cursor, level, timeout)
         return Scan(native, options) { $0.key }
     }
 
     /// Iterates over the bucket's keys and values, like
-    /// ``scan(prefix:pageEntries:cursor:level:timeout:)``.
+    /// ``scan(prefix:startAfter:reverse:limit:pageEntries:cursor:level:timeout:)``.
     public func scanEntries(
-        prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
-        level: Level? = nil, timeout: Duration? = nil
+        prefix: (any Key)? = nil, startAfter: (any Key)? = nil, reverse: Bool = false,
+        limit: Int? = nil, pageEntries: Int? = nil, cursor: String? = nil, level: Level? = nil,
+        timeout: Duration? = nil
     ) -> Scan<ScanEntry> {
-        let options = scanning(false, prefix, pageEntries, cursor, level, timeout)
+        let options = scanning(
+            false, prefix, startAfter, reverse, limit, pageEntries, cursor, level, timeout)
         return Scan(native, options) { ScanEntry($0) }
     }
 
@@ -528,14 +537,15 @@ private func writing(
 }
 
 private func scanning(
-    _ keysOnly: Bool, _ prefix: (any Key)?, _ pageEntries: Int?, _ cursor: String?,
-    _ level: Level?, _ timeout: Duration?
+    _ keysOnly: Bool, _ prefix: (any Key)?, _ startAfter: (any Key)?, _ reverse: Bool,
+    _ limit: Int?, _ pageEntries: Int?, _ cursor: String?, _ level: Level?, _ timeout: Duration?
 ) -> ScanOptions {
     ScanOptions(
         keysOnly: keysOnly, pageEntries: pageEntries.map(Int64.init), cursor: cursor,
         level: level?.rawValue, timeoutMs: timeout?.milliseconds,
-        // A truncated prefix is still refused as too long, but fits through the FFI.
-        prefix: prefix?.keyBytes.prefix(1 << 30))
+        // A truncated key is still refused as too long, but fits through the FFI.
+        prefix: prefix?.keyBytes.prefix(1 << 30), startAfter: startAfter?.keyBytes.prefix(1 << 30),
+        reverse: reverse, limit: limit.map(Int64.init))
 }
 
 private func results(

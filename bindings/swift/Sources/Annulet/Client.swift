@@ -89,7 +89,7 @@ public final class Client: Sendable {
 
     /// Creates a bucket. Requires the role `admin`.
     ///
-    /// `mode`, `durability` and `merge` cannot be changed later.
+    /// `mode`, `durability`, `merge` and `groupBy` cannot be changed later.
     ///
     /// - Parameters:
     ///   - name: The bucket's name, of 1 to 64 characters.
@@ -106,7 +106,10 @@ public final class Client: Sendable {
     ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
     ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and the other defaults of a cache.
     ///   - regions: The home regions: the bucket is stored only there. The default is all regions.
-    ///   - ifAbsent: Return an existing bucket of this name and mode, unchanged.
+    ///   - ifAbsent: Return an existing bucket of this name, mode and separator, unchanged.
+    ///   - groupBy: One ASCII character. Keys that agree up to it form a group, which is stored
+    ///     together and can be scanned in order.
+    ///   - groupMaxBytes: The limit on one copy of each group, by default 1 GiB.
     /// - Returns: The new bucket's policy.
     /// - Throws: ``AnnuletError`` of kind `conflict` if the bucket exists, and `invalidInput` if
     ///   the policy is invalid.
@@ -115,14 +118,16 @@ public final class Client: Sendable {
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
         readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
         merge: Merge? = nil, grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil,
-        cache: Int? = nil, regions: [String]? = nil, ifAbsent: Bool = false
+        cache: Int? = nil, regions: [String]? = nil, ifAbsent: Bool = false,
+        groupBy: String? = nil, groupMaxBytes: Int? = nil
     ) async throws -> BucketPolicy {
         let options = BucketOptions(
             mode: mode?.rawValue, replicas: replicas.map(Int64.init),
             durability: durability?.rawValue, readLevel: readLevel?.rawValue,
             writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
             graceMs: grace?.milliseconds, maxBytes: maxBytes.map { Double($0) }, evict: evict,
-            cache: cache.map { Double($0) }, regions: regions, ifAbsent: ifAbsent)
+            cache: cache.map { Double($0) }, regions: regions, ifAbsent: ifAbsent, groupBy: groupBy,
+            groupMaxBytes: groupMaxBytes.map { Double($0) })
         let made = try await run {
             try await self.native.createBucket(token: $0, name: name, options: options)
         }
@@ -133,19 +138,20 @@ public final class Client: Sendable {
     ///
     /// `ttl: .forever` removes the default TTL. `maxBytes: .max` removes the size limit, and
     /// `evict: false` turns it into a quota. `regions: ["current"]` keeps the bucket out of regions
-    /// that are added later.
+    /// that are added later. `groupBy` cannot change, so it only checks the separator.
     ///
     /// - Returns: The bucket's new policy.
     @discardableResult
     public func setBucket(
         _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
-        grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil, regions: [String]? = nil
+        grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil, regions: [String]? = nil,
+        groupBy: String? = nil, groupMaxBytes: Int? = nil
     ) async throws -> BucketPolicy {
         let changes = BucketChanges(
             readLevel: readLevel?.rawValue, writeLevel: writeLevel?.rawValue,
             ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds,
             maxBytes: maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }, evict: evict,
-            regions: regions)
+            regions: regions, groupBy: groupBy, groupMaxBytes: groupMaxBytes.map { Double($0) })
         let set = try await run {
             try await self.native.setBucket(token: $0, name: name, changes: changes)
         }

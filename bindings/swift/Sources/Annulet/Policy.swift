@@ -121,6 +121,10 @@ public struct BucketPolicy: Hashable, Sendable {
     public let evict: Bool
     /// The home regions. Empty if the bucket is stored in every region.
     public let regions: [String]
+    /// The separator of the bucket's key groups, or `nil` if it has none.
+    public let groupBy: String?
+    /// The limit on the keys and values in one copy of a group, if the bucket has groups.
+    public let groupMaxBytes: Int?
 }
 
 extension BucketPolicy {
@@ -137,5 +141,7 @@ extension BucketPolicy {
         maxBytes = native.maxBytes.map { Int(clamping: $0) }
         evict = native.evict
         regions = native.regions
+        groupBy = native.groupBy
+        groupMaxBytes = native.groupMaxBytes.map { Int(clamping: $0) }
     }
 }

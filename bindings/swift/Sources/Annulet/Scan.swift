@@ -40,7 +40,7 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
 
     /// The position from which a later scan can resume, in any client. That scan repeats the
     /// current page from its start. The cursor is `nil` both at the start and at the end: see
-    /// ``isOver``.
+    /// ``isOver``. A scan that has reached its limit keeps a cursor if more keys may follow.
     public var cursor: String? {
         pages.with { $0.at < $0.ready.count ? $0.ready[$0.at].cursor : $0.after }
     }
@@ -119,17 +119,13 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
         pages.with { pages in
             guard page.number == pages.seen + 1 else { return }
             pages.seen = page.number
-            guard let entries = page.entries else {
-                pages.isOver = true
-                return
-            }
             pages.ready.removeFirst(pages.at)
             pages.at = 0
-            for entry in entries {
+            for entry in page.entries {
                 pages.ready.append((show(entry), pages.after))
             }
             pages.after = page.cursor
-            pages.isOver = page.cursor == nil
+            pages.isOver = page.isLast
         }
     }
 }

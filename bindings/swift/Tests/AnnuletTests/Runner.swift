@@ -301,6 +301,7 @@ actor Runner {
         let (ttl, grace) = (duration(step, "ttl_ms"), duration(step, "grace_ms"))
         let maxBytes = step["max_bytes"] == .text("infinite") ? Int.max : whole(step, "max_bytes")
         let evict = step["evict"]?.flag
+        let (groupBy, groupMaxBytes) = (step["group_by"]?.text, whole(step, "group_max_bytes"))
         let regions = step["regions"]?.list?.compactMap(\.text)
         switch action {
         case "create_bucket":
@@ -312,13 +313,15 @@ actor Runner {
                     readLevel: read, writeLevel: write, ttl: ttl,
                     merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace,
                     maxBytes: maxBytes, evict: evict, cache: whole(step, "cache"), regions: regions,
-                    ifAbsent: step["if_absent"] == .flag(true)))
+                    ifAbsent: step["if_absent"] == .flag(true), groupBy: groupBy,
+                    groupMaxBytes: groupMaxBytes))
         case "set_bucket":
             let name = try name(step, "name")
             return .policy(
                 try await client.setBucket(
                     name, readLevel: read, writeLevel: write, ttl: ttl, grace: grace,
-                    maxBytes: maxBytes, evict: evict, regions: regions))
+                    maxBytes: maxBytes, evict: evict, regions: regions, groupBy: groupBy,
+                    groupMaxBytes: groupMaxBytes))
         case "delete_bucket":
             try await client.deleteBucket(name(step, "name"))
             return .nothing
@@ -539,6 +542,8 @@ actor Runner {
     private func scan(_ step: Json, _ bucket: Bucket) async throws -> Shown {
         let pageEntries = whole(step, "page_entries")
         let prefix = step["prefix"].map { key(step, $0) }
+        let startAfter = step["start_after"].map { key(step, $0) }
+        let (reverse, limit) = (step["reverse"] == .flag(true), whole(step, "limit"))
         let cursor: String? = step["cursor"] == nil ? nil : try word(step, "cursor")
         let (level, timeout) = (level(step), duration(step, "timeout_ms"))
         let most = step["pages"] == nil ? Int.max : whole(step, "count") ?? Int.max
@@ -547,8 +552,8 @@ actor Runner {
         let reached: String?
         if step["values"] == .flag(true) {
             let scan = bucket.scanEntries(
-                prefix: prefix, pageEntries: pageEntries, cursor: cursor, level: level,
-                timeout: timeout)
+                prefix: prefix, startAfter: startAfter, reverse: reverse, limit: limit,
+                pageEntries: pageEntries, cursor: cursor, level: level, timeout: timeout)
             for try await entry in scan {
                 found.append((entry.key, entry.value))
                 unmerged += entry.isMerged ? 0 : 1
@@ -557,15 +562,17 @@ actor Runner {
             reached = scan.cursor
         } else {
             let scan = bucket.scan(
-                prefix: prefix, pageEntries: pageEntries, cursor: cursor, level: level,
-                timeout: timeout)
+                prefix: prefix, startAfter: startAfter, reverse: reverse, limit: limit,
+                pageEntries: pageEntries, cursor: cursor, level: level, timeout: timeout)
             for try await key in scan {
                 found.append((key, Data()))
                 if found.count == most { break }
             }
             reached = scan.cursor
         }
-        found.sort { $0.0.lexicographicallyPrecedes($1.0) }
+        if step["ordered"] != .flag(true) {
+            found.sort { $0.0.lexicographicallyPrecedes($1.0) }
+        }
         if let count = whole(step, "count"), found.count != count {
             throw Unexpected("\(found.count) entries")
         }

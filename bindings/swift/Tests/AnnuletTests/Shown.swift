@@ -79,6 +79,7 @@ extension BucketPolicy {
     fileprivate var parts: [String: Part] {
         let ttlMs = ttl.map { $0 / .milliseconds(1) }
         let limit = maxBytes.map { Part.number(Double($0)) }
+        let groupLimit = groupMaxBytes.map { Part.number(Double($0)) }
         return [
             "name": .text(name), "mode": .text(mode.rawValue),
             "replicas": .number(Double(replicas)), "durability": .text(durability.rawValue),
@@ -86,6 +87,7 @@ extension BucketPolicy {
             "ttl_ms": ttlMs.map(Part.number) ?? .null, "merge": Part(merge?.rawValue),
             "grace_ms": .number(grace / .milliseconds(1)),
             "max_bytes": limit ?? .null, "evict": .flag(evict),
+            "group_by": Part(groupBy), "group_max_bytes": groupLimit ?? .null,
             "regions": .values(regions.map { Data($0.utf8) }),
         ]
     }

@@ -12,6 +12,7 @@ pub(super) type Rows = Vec<Vec<String>>;
 
 pub(super) fn settings_json(bucket: &BucketPolicy, view: &View) -> Value {
     let limit = view.size_limit(bucket.number);
+    let groups = view.groups(bucket.number);
     json!({
         "name": bucket.name,
         "number": bucket.number,
@@ -26,6 +27,8 @@ pub(super) fn settings_json(bucket: &BucketPolicy, view: &View) -> Value {
         "merge": bucket.merge.map(Merge::as_str),
         "max_bytes": limit.map(|limit| limit.max_bytes),
         "evict": limit.is_some_and(|limit| limit.evict),
+        "group_by": groups.map(|groups| groups.separator),
+        "group_max_bytes": groups.map(|groups| groups.max_bytes),
         "moving": view.move_of(bucket.number).is_some(),
     })
 }
@@ -43,7 +46,7 @@ pub(crate) fn usage_json(bucket: &BucketPolicy, view: &View, size: Option<&Bucke
     object
 }
 
-/// The table of all buckets. Limits and home regions have columns only if a bucket has some.
+/// The table of all buckets. Limits, groups and home regions have columns only if in use.
 pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows {
     let limit_of = |bucket: &BucketPolicy| view.size_limit(bucket.number);
     let has_limits = view.buckets.iter().any(|bucket| limit_of(bucket).is_some());
@@ -62,6 +65,9 @@ pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows 
     if has_limits {
         heading.extend(["LIMIT", "USED", "EVICTIONS", "HIT RATIO"]);
     }
+    let is_grouped = |bucket: &BucketPolicy| view.groups(bucket.number).is_some();
+    let has_groups = view.buckets.iter().any(is_grouped);
+    heading.extend(has_groups.then_some("GROUPS"));
     let is_homed = |bucket: &BucketPolicy| !view.bucket_regions(bucket.number).is_empty();
     let has_homes = view.buckets.iter().any(is_homed);
     heading.extend(has_homes.then_some("REGIONS"));
@@ -85,6 +91,7 @@ pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows 
             row.push(size_limit(limit));
             row.extend(limit_usage(limit, size));
         }
+        row.extend(has_groups.then(|| groups(bucket, view)));
         row.extend(has_homes.then(|| regions(bucket, view)));
         rows.push(row);
     }
@@ -103,6 +110,7 @@ pub(super) fn settings_rows(bucket: &BucketPolicy, view: &View) -> Rows {
         ("durability", bucket.durability.to_string()),
         ("merge", bucket.merge.map_or("-", Merge::as_str).to_owned()),
         ("size limit", size_limit(view.size_limit(bucket.number))),
+        ("key groups", groups(bucket, view)),
         ("TTL", ttl(bucket)),
         ("grace period", duration(view.grace_ms(bucket.number))),
     ])
@@ -143,6 +151,14 @@ fn size_limit(limit: Option<SizeLimit>) -> String {
     };
     let kind = if limit.evict { "evict" } else { "quota" };
     format!("{} ({kind})", BinaryBytes(limit.max_bytes))
+}
+
+fn groups(bucket: &BucketPolicy, view: &View) -> String {
+    let Some(groups) = view.groups(bucket.number) else {
+        return "none".to_owned();
+    };
+    let limit = BinaryBytes(groups.max_bytes);
+    format!("by {:?}, up to {limit} each", groups.separator)
 }
 
 fn regions(bucket: &BucketPolicy, view: &View) -> String {

@@ -301,12 +301,14 @@ async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
             match Client::connect(profile.clone()).await {
                 Ok(client) => {
                     let members = client.members().await;
-                    client.close().await;
                     // A node with a full disk counts as up, so that users can still reach its data.
-                    if members
-                        .iter()
-                        .all(|member| ["up", "full"].contains(&member.state))
-                    {
+                    let mut states = members.iter().map(|member| member.state);
+                    let are_up = states.all(|state| ["up", "full"].contains(&state));
+                    if are_up {
+                        timeout(LEVEL_MAX, wait_for_level(&client)).await.ok();
+                    }
+                    client.close().await;
+                    if are_up {
                         return;
                     }
                 }
@@ -319,6 +321,17 @@ async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
         Failure::failed("the nodes are listening, but not all of them respond")
             .advise("check the logs in node-*/server.log")
     })
+}
+
+/// Waits until the feature level has risen, so that the first command can use every feature.
+async fn wait_for_level(client: &Client) {
+    loop {
+        let status = client.feature_status().await;
+        if status.level == status.target || !status.holdouts.is_empty() {
+            return;
+        }
+        sleep(ASK_AGAIN).await;
+    }
 }
 
 fn report_exits(server: &Server, status: Option<ExitStatus>) {
@@ -357,5 +370,6 @@ fn temporary_directory() -> Result<tempfile::TempDir, Failure> {
 
 /// Starting includes opening the store, which may have a log to replay.
 const START_MAX: Duration = Duration::from_secs(60);
+const LEVEL_MAX: Duration = Duration::from_secs(15);
 const START_TRIES: usize = 5;
 const ASK_AGAIN: Duration = Duration::from_millis(50);

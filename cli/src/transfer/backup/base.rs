@@ -3,11 +3,12 @@
 use super::chunk::Chunk;
 use super::complete::{Backup, Stored};
 use super::location::Location;
-use super::manifest::{BaseName, Header};
+use super::manifest::{BaseName, Header, Policy};
 use super::span::Span;
 use super::store::Store;
 use super::{catalog, damage};
 use crate::failure::Failure;
+use std::collections::HashMap;
 use std::time::Duration;
 
 /// A full backup, with only those chunks that overlap the span that is being saved.
@@ -94,6 +95,17 @@ impl Base {
     ) -> Result<Self, Failure> {
         let backup = Backup::base(destination, name, overlapping(span)).await?;
         Ok(Self::new(name.name.clone(), backup))
+    }
+
+    /// The chunks in ring order, by bucket number. Those of one span keep their saved order.
+    pub(super) fn parts(&self) -> HashMap<u32, Vec<(&Policy, &Chunk)>> {
+        let buckets = self.backup.contents.buckets.iter();
+        let sorted = buckets.filter_map(|saved| {
+            let mut parts: Vec<_> = saved.parts().collect();
+            parts.sort_by_key(|(_, chunk)| chunk.position());
+            Some((saved.number?, parts))
+        });
+        sorted.collect()
     }
 
     fn new(name: String, backup: Backup) -> Self {

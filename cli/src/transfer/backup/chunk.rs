@@ -22,7 +22,7 @@ pub(crate) struct Chunk {
     pub(crate) keys: u64,
     /// The length of the keys and values alone.
     pub(crate) bytes: u64,
-    /// The hashes of its keys lie within this. Releases before 0.6.0 omit it, and the tags.
+    /// The positions of its keys lie within this. Releases before 0.6.0 omit it, and the tags.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) span: Option<Span>,
     /// The checksum of the file of its tags, in a full backup.
@@ -137,6 +137,11 @@ impl Builder {
 
     pub(super) fn is_full(&self) -> bool {
         self.raw.len() >= FULL_BYTES || self.keys >= FULL_KEYS
+    }
+
+    /// Whether the chunk must end even inside a group.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.raw.len() >= OVERFULL_BYTES || self.keys >= KEYS_MAX
     }
 
     /// Compresses and encrypts the records, and returns the manifest entry and its files.
@@ -295,8 +300,10 @@ fn take_bytes(raw: &mut Bytes, bytes_max: usize) -> Option<Bytes> {
 pub(super) const DATA: &str = "data";
 /// A chunk ends with the record that takes it to this length.
 const FULL_BYTES: usize = 8 << 20;
+/// Leaves room for the rest of a small group.
+const OVERFULL_BYTES: usize = 9 << 20;
 const KEYS_MAX: u64 = 32_768;
-/// Leaves room for the keys that have the same hash as the last one.
+/// Leaves room for the keys that have the same position as the last one.
 const FULL_KEYS: u64 = 32_000;
 /// Room for a full chunk and the largest record, which has siblings of four times 64 MiB.
 const BYTES_MAX: u64 = 288 << 20;
@@ -351,6 +358,16 @@ mod tests {
         check(|chunk| chunk.keys -= 1, "do not match");
         check(|chunk| chunk.keys += 1, "record 3 is invalid");
         check(|chunk| chunk.bytes += 1, "do not match");
+    }
+
+    #[test]
+    fn a_chunk_of_tiny_records_is_overfull_before_it_is_invalid() {
+        let mut builder = Builder::default();
+        while !builder.is_overfull() {
+            builder.push(&record(b"k", &[("", None)]), None);
+        }
+        assert!(builder.is_full());
+        assert_eq!(builder.finish(Span::RING, &[]).unwrap().0.keys, KEYS_MAX);
     }
 
     #[test]

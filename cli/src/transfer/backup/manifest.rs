@@ -10,6 +10,7 @@ use crate::output;
 use annulet::admin::{SizeLimit, View};
 use annulet::{BucketPolicy, Durability, Level, Merge, Mode};
 use annulet_protocol::features::check_grace_ms;
+use annulet_protocol::group::BucketGroups;
 use annulet_protocol::limits::BUCKETS_MAX;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -103,6 +104,11 @@ pub(crate) struct Policy {
     /// The home regions. Releases before 0.4.0 omit and ignore them.
     #[serde(default)]
     pub(crate) regions: Vec<String>,
+    /// The group separator. This field and the next require [`VERSION_GROUPED`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group_by: Option<char>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group_max_bytes: Option<u64>,
 }
 
 /// A checksum as 64 lowercase hexadecimal digits, and therefore safe in a file name.
@@ -121,7 +127,7 @@ impl Manifest {
 
     /// Writes the manifest, which completes the backup.
     pub(super) async fn write(store: &Store, contents: Contents) -> Result<Self, Failure> {
-        let (sha256, bytes) = seal(contents.header.version(), &contents)?;
+        let (sha256, bytes) = seal(contents.version(), &contents)?;
         if bytes.len() as u64 > MANIFEST_BYTES_MAX {
             let why = format!("the manifest would exceed {MANIFEST_BYTES_MAX} bytes");
             return Err(Failure::failed(why).advise("split the backup with --shard"));
@@ -135,7 +141,7 @@ impl Header {
     /// Readers of version 1 ignore unknown fields, and would restore a part as the whole.
     pub(super) fn version(&self) -> u32 {
         let is_plain = self.recipients.is_empty() && self.base.is_none() && self.shard.is_none();
-        if is_plain { 1 } else { VERSION }
+        if is_plain { 1 } else { VERSION_SPLIT }
     }
 
     pub(super) fn has_cluster_of(&self, other: &Self) -> bool {
@@ -158,7 +164,7 @@ pub(super) async fn load<T: DeserializeOwned>(
         Unreadable::Corrupt(why) => store.corrupt(file, &why),
         Unreadable::Version(version) => Failure::usage(format!(
             "the backup in {store} has format version {version}; this release reads up to version \
-             {VERSION}"
+             {VERSION_MAX}"
         ))
         .advise("use the release that wrote it, or a later one"),
     }
@@ -166,6 +172,15 @@ pub(super) async fn load<T: DeserializeOwned>(
 }
 
 impl Contents {
+    /// Readers of version 2 would restore a grouped bucket without its separator. The header does
+    /// not decide this, because a resumed backup may have other buckets than its first run.
+    fn version(&self) -> u32 {
+        if (self.buckets.iter()).any(|bucket| bucket.policy.group_by.is_some()) {
+            return VERSION_GROUPED;
+        }
+        self.header.version()
+    }
+
     fn validate(&self) -> Result<(), String> {
         if self.buckets.len() > BUCKETS_MAX {
             return Err(format!("it has more than {BUCKETS_MAX} buckets"));
@@ -216,6 +231,7 @@ impl Policy {
             merge,
         } = bucket.clone();
         let limit = view.size_limit(number);
+        let groups = view.groups(number);
         Self {
             name,
             mode,
@@ -229,6 +245,8 @@ impl Policy {
             max_bytes: limit.map(|limit| limit.max_bytes),
             evict: limit.is_some_and(|limit| limit.evict),
             regions: view.bucket_regions(number).to_vec(),
+            group_by: groups.map(|groups| groups.separator),
+            group_max_bytes: groups.map(|groups| groups.max_bytes),
         }
     }
 
@@ -252,6 +270,17 @@ impl Policy {
         } else if self.evict {
             let name = self.shown_name();
             return Err(format!("bucket {name} evicts but has no size limit"));
+        }
+        if let Some((separator, max_bytes)) = self.group_by.zip(self.group_max_bytes) {
+            let groups = BucketGroups {
+                number: bucket.number,
+                separator,
+                max_bytes,
+            };
+            groups.check()?;
+        } else if self.group_by.is_some() || self.group_max_bytes.is_some() {
+            let name = self.shown_name();
+            return Err(format!("bucket {name} lacks its group separator or limit"));
         }
         check_grace_ms(self.grace_ms)
     }
@@ -334,7 +363,7 @@ pub(super) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Sha256, T), U
     if format != FORMAT {
         return Err(Unreadable::Corrupt(format!("its format is not {FORMAT}")));
     }
-    if !(1..=VERSION).contains(&version) {
+    if !(1..=VERSION_MAX).contains(&version) {
         return Err(Unreadable::Version(version));
     }
     let Body { sha256, contents } = serde_json::from_slice(bytes).map_err(corrupt)?;
@@ -350,7 +379,11 @@ pub(super) const MANIFEST: &str = "manifest.json";
 pub(super) const STARTED: &str = "started.json";
 pub(super) const CHECKSUM_MISMATCH: &str = "its checksum does not match";
 const FORMAT: &str = "annulet-backup";
-pub(super) const VERSION: u32 = 2;
+/// Adds shards, differential backups and encryption.
+pub(super) const VERSION_SPLIT: u32 = 2;
+/// Adds buckets with key groups.
+pub(super) const VERSION_GROUPED: u32 = 3;
+const VERSION_MAX: u32 = VERSION_GROUPED;
 /// Enough for about two million chunks.
 pub(super) const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
@@ -361,7 +394,7 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_flipped_bit_is_refused() {
-        let (_, sealed) = seal(VERSION, &json!({ "buckets": ["a", 1] })).unwrap();
+        let (_, sealed) = seal(VERSION_MAX, &json!({ "buckets": ["a", 1] })).unwrap();
         assert!(unseal::<Value>(&sealed).is_ok());
         for at in 0..sealed.len() {
             assert!(unseal::<Value>(&sealed[..at]).is_err(), "cut at {at}");
@@ -375,8 +408,8 @@ mod tests {
 
     #[test]
     fn a_later_version_is_not_called_corrupt() {
-        let later = br#"{"format": "annulet-backup", "version": 3}"#;
-        assert_eq!(unseal::<Value>(later), Err(Unreadable::Version(3)));
+        let later = br#"{"format": "annulet-backup", "version": 4}"#;
+        assert_eq!(unseal::<Value>(later), Err(Unreadable::Version(4)));
     }
 
     #[test]
@@ -385,7 +418,7 @@ mod tests {
             let policy = json!({
                 "name": "b", "mode": "lww", "merge": null, "replicas": 3, "durability": "group",
                 "read_level": "one", "write_level": "one", "grace_ms": 10_000,
-                "max_bytes": 1024, "evict": true,
+                "max_bytes": 1024, "evict": true, "group_by": "/", "group_max_bytes": 1024,
             });
             let chunk = json!({
                 "sha256": Sha256::of(b""), "stored_bytes": 1, "raw_bytes": 1, "keys": 1, "bytes": 1,
@@ -412,6 +445,11 @@ mod tests {
             ("policy/max_bytes", json!(0)),
             ("policy/max_bytes", Value::Null),
             ("policy/mode", json!("strong")),
+            ("policy/group_by", json!("é")),
+            ("policy/group_by", json!("::")),
+            ("policy/group_by", Value::Null),
+            ("policy/group_max_bytes", json!(0)),
+            ("policy/group_max_bytes", Value::Null),
         ] {
             assert!(!check(&format!("/buckets/0/{field}"), value), "{field}");
         }

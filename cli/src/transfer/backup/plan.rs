@@ -7,7 +7,7 @@
 //! plan. That is harmless, because those plans have the same ID.
 
 use super::complete::{Backup, Stored};
-use super::manifest::{Header, Sha256, VERSION, load, seal};
+use super::manifest::{Header, Sha256, VERSION_SPLIT, load, seal};
 use super::receipts::{self, is_stale, occupied};
 use super::span::{SHARDS_MAX, Shard};
 use super::store::Store;
@@ -66,7 +66,7 @@ impl Plan {
             Some(plan) => (!resumes_stale).then_some(plan.generation + 1),
         };
         if let Some(generation) = due {
-            let (_, bytes) = seal(VERSION, &terms.identified(root, generation)?)?;
+            let (_, bytes) = seal(VERSION_SPLIT, &terms.identified(root, generation)?)?;
             root.try_create(&file(generation), bytes.into()).await?;
         }
         // The files or the progress seen above may be those of a shard that has made a new plan.
@@ -122,7 +122,7 @@ impl Terms {
         terms.header.started_at_ms = 0;
         // The name, because machines may mount the directory at different paths.
         let name = root.location.split().ok().map(|(_, name)| name);
-        terms.header.plan_id = Some(seal(VERSION, &(name, generation, &terms))?.0);
+        terms.header.plan_id = Some(seal(VERSION_SPLIT, &(name, generation, &terms))?.0);
         terms.header.started_at_ms = self.header.started_at_ms;
         Ok(terms)
     }

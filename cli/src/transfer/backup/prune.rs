@@ -2,7 +2,7 @@
 
 use super::catalog::{self, DELETING, Entry, State};
 use super::complete::Backup;
-use super::manifest::{MANIFEST, STARTED, VERSION, seal};
+use super::manifest::{MANIFEST, STARTED, VERSION_SPLIT, seal};
 use super::retention::Rule;
 use super::span::Shard;
 use super::store::Store;
@@ -178,7 +178,7 @@ async fn mark(store: &Store, entry: &Entry, metadata: &[String]) -> bool {
         File::open(directory).and_then(|open| open.sync_all()).ok();
         return is_renamed;
     }
-    match seal(VERSION, &entry.header) {
+    match seal(VERSION_SPLIT, &entry.header) {
         Ok((_, marker)) => store.write(DELETING, marker.into()).await.is_ok(),
         Err(_) => false,
     }

@@ -2,7 +2,9 @@
 //! can resume on another machine, and are deleted when it is complete.
 
 use super::chunk::Chunk;
-use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, STARTED, VERSION, seal, unseal};
+use super::manifest::{
+    MANIFEST, MANIFEST_BYTES_MAX, STARTED, VERSION_GROUPED, VERSION_SPLIT, seal, unseal,
+};
 use super::now_ms;
 use super::span::Span;
 use super::store::Store;
@@ -32,22 +34,30 @@ pub(super) struct Receipt {
     pub(super) start: Start,
     pub(super) finished_at_ms: u64,
     pub(super) level: Option<Level>,
-    /// The new chunk and the kept part of the base's chunk, if they have any keys.
+    /// The new chunks, and the kept parts of the base's chunks.
     pub(super) chunks: Vec<Chunk>,
     /// The first hash of the next chunk; `None` at the end of the range.
     pub(super) next: Option<u64>,
 }
 
 impl Receipt {
-    pub(super) async fn write(&self, store: &Store) -> Result<(), Failure> {
-        let (name, _) = seal(VERSION, &self.start)?;
+    /// A release without groups must not adopt the receipt of a grouped bucket, because it would
+    /// complete the backup without the separator.
+    pub(super) async fn write(&self, store: &Store, is_grouped: bool) -> Result<(), Failure> {
+        let version = if is_grouped {
+            VERSION_GROUPED
+        } else {
+            VERSION_SPLIT
+        };
+        let (name, _) = seal(version, &self.start)?;
         let file = format!("{RECEIPTS}/{name}.json");
-        store.write(&file, seal(VERSION, self)?.1.into()).await
+        store.write(&file, seal(version, self)?.1.into()).await
     }
 
     /// `None` if the receipt is corrupt, or one of its files is missing or truncated.
     async fn read(store: &Store, file: String) -> Result<Option<Self>, Failure> {
-        let bytes = store.read(&file, FILE_BYTES_MAX).await?;
+        // It lists all chunks of a group.
+        let bytes = store.read(&file, MANIFEST_BYTES_MAX).await?;
         let Ok((_, receipt)) = unseal::<Self>(&bytes.unwrap_or_default()) else {
             return Ok(None);
         };

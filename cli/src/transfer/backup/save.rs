@@ -1,5 +1,6 @@
 //! `annulet backup DEST`: saves a cluster, or one shard of it.
 
+mod known;
 mod level;
 mod reader;
 mod scan;
@@ -232,7 +233,7 @@ impl Job<'_> {
 
     fn warn(&self, warning: String) {
         let mut warnings = self.warnings.borrow_mut();
-        if warnings.len() < PROBLEMS_SHOWN {
+        if warnings.len() < PROBLEMS_SHOWN && !warnings.contains(&warning) {
             warnings.push(warning);
         }
     }

@@ -1,14 +1,16 @@
 //! The progress of a restore, kept in a temporary bucket of the target cluster.
 //!
 //! Unlike a local file, the bucket cannot outlive the data that it describes, and any machine can
-//! resume from it. It has five kinds of keys:
+//! resume from it. It has six kinds of keys:
 //! - `progress`: the time of the latest claim or chunk. Six hours later, all claims are void;
 //! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
 //! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
+//! - `group-limit/BUCKET_NUMBER`: the same for its group limit;
 //! - `CLAIM/CHUNK`: the tally and the sample of a chunk, written after all of its keys;
 //! - `CLAIM/CHUNK/POSITION`: present while a selective restore writes the siblings of that record.
 
 use super::RestoreArgs;
+use super::quota::Limit;
 use super::sample::{Sample, Sampler};
 use super::target::{Target, refused};
 use super::writer::retry;
@@ -21,7 +23,6 @@ use crate::transfer::backup::manifest::{SavedBucket, Sha256, hexadecimal};
 use crate::transfer::backup::{RequestArgs, is_stale, now_ms};
 use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
 use annulet_protocol::limits::BUCKETS_MAX;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::HashMap;
@@ -158,14 +159,20 @@ impl<'a> Journal<'a> {
         self.put(PROGRESS, &now_ms().to_string()).await
     }
 
-    /// The quota that an earlier run has suspended.
-    pub(super) fn earlier_quota(&self, bucket_number: u32) -> Option<u64> {
-        self.entries.get(&quota_key(bucket_number))?.parse().ok()
+    /// The bytes of a limit that an earlier run has suspended.
+    pub(super) fn earlier_limit(&self, bucket_number: u32, limit: Limit) -> Option<u64> {
+        let bytes = self.entries.get(&limit_key(bucket_number, limit))?;
+        bytes.parse().ok()
     }
 
-    pub(super) async fn record_quota(&self, bucket_number: u32, bytes: u64) -> Result<(), Failure> {
-        self.put(&quota_key(bucket_number), &bytes.to_string())
-            .await
+    pub(super) async fn record_limit(
+        &self,
+        bucket_number: u32,
+        limit: Limit,
+        bytes: u64,
+    ) -> Result<(), Failure> {
+        let key = limit_key(bucket_number, limit);
+        self.put(&key, &bytes.to_string()).await
     }
 
     /// The tallies of the chunks that earlier runs have restored and whose samples are unchanged,
@@ -174,7 +181,7 @@ impl<'a> Journal<'a> {
         &self,
         target: &Target<'_>,
     ) -> Result<HashMap<String, Tally>, Failure> {
-        let sampler = &Sampler {
+        let sampler = Sampler {
             client: self.client,
             target,
             requests: self.requests,
@@ -183,16 +190,15 @@ impl<'a> Journal<'a> {
             let receipt = serde_json::from_str(self.entries.get(&key(target, chunk))?);
             Some((chunk, receipt.ok()?))
         });
-        let checks = stream::iter(receipts).map(|(chunk, Receipt { tally, sample })| async move {
-            let is_intact = match sample {
-                Some(sample) => sampler.is_unchanged(sample).await?,
-                None => tally.keys + tally.existing == 0,
-            };
-            Ok(is_intact.then(|| (chunk.id(), tally.as_earlier())))
+        let receipts: Vec<(_, Receipt)> = receipts.collect();
+        let samples = receipts.iter().filter_map(|(_, receipt)| receipt.sample);
+        let unchanged = sampler.unchanged(samples).await?;
+        let intact = receipts.iter().filter(|(_, receipt)| match receipt.sample {
+            Some(sample) => unchanged.contains(&sample),
+            None => receipt.tally.keys + receipt.tally.existing == 0,
         });
-        let checks = checks.buffer_unordered(CHECKS_AT_ONCE);
-        let intact = checks.try_filter_map(|intact| async move { Ok(intact) });
-        intact.try_collect().await
+        let tallies = intact.map(|(chunk, receipt)| (chunk.id(), receipt.tally.as_earlier()));
+        Ok(tallies.collect())
     }
 
     /// Whether an earlier run has recorded a chunk, whatever has happened to its keys since.
@@ -310,9 +316,11 @@ fn key(target: &Target<'_>, chunk: &Chunk) -> String {
     format!("{claim}/{}", chunk.id())
 }
 
-fn quota_key(bucket_number: u32) -> String {
-    format!("quota/{bucket_number}")
+fn limit_key(bucket_number: u32, limit: Limit) -> String {
+    match limit {
+        Limit::Quota => format!("quota/{bucket_number}"),
+        Limit::Group => format!("group-limit/{bucket_number}"),
+    }
 }
 
 const PROGRESS: &str = "progress";
-const CHECKS_AT_ONCE: usize = 32;

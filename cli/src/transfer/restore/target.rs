@@ -2,6 +2,7 @@
 
 use super::RestoreArgs;
 use super::journal::{Journal, Tally};
+use super::quota::Limit;
 use crate::failure::Failure;
 use crate::output;
 use crate::pages::Pages;
@@ -10,10 +11,11 @@ use crate::transfer::backup::chunk::Chunk;
 use crate::transfer::backup::manifest::{Policy, SavedBucket};
 use annulet::admin::{BucketSpec, View};
 use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
+use annulet_protocol::features::GROUPS;
 use annulet_protocol::limits::BUCKETS_MAX;
 use annulet_protocol::regions::{ALL, CURRENT, includes};
 use serde_json::{Value, json};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 pub(super) struct Target<'a> {
@@ -29,8 +31,8 @@ pub(super) struct Target<'a> {
     pub(super) claim: Option<String>,
     /// The tallies of the chunks that need not be restored again, by chunk ID.
     pub(super) restored: HashMap<String, Tally>,
-    /// The quota to reinstate when the restore is complete, in bytes.
-    pub(super) suspended_quota: Option<u64>,
+    /// The limits to reinstate when the restore is complete, in bytes.
+    pub(super) suspended: BTreeMap<Limit, u64>,
 }
 
 /// Checks that the buckets can be restored, without changing anything.
@@ -60,14 +62,17 @@ pub(super) async fn plan<'a>(
             keeps_existing: is_partial && !args.overwrite,
             claim: None,
             restored: HashMap::new(),
-            suspended_quota: None,
+            suspended: BTreeMap::new(),
         };
         if let Some(existing) = &target.existing {
             target.holds_data = is_partial || holds_data(client, existing, args).await?;
             target.claim = journal.earlier_claim(existing.number);
             // An empty bucket gets the saved limit, and a limit that was set since then stays.
-            if target.holds_data && view.size_limit(existing.number).is_none() {
-                target.suspended_quota = journal.earlier_quota(existing.number);
+            for limit in Limit::ALL {
+                let is_lifted = target.holds_data && limit.is_lifted(&view, existing.number);
+                let earlier = journal.earlier_limit(existing.number, limit);
+                let earlier = earlier.filter(|_| is_lifted);
+                target.suspended.extend(earlier.map(|bytes| (limit, bytes)));
             }
         }
         let is_claimed = target.claim.is_some() || saved.chunks.is_empty();
@@ -80,6 +85,7 @@ pub(super) async fn plan<'a>(
             return Err(Failure::usage(why)
                 .advise("first run the same command once with --prepare in place of --shard"));
         }
+        target.check_groups(&view)?;
         target.check(&view, journal, args.overwrite || is_partial)?;
         target.restored = journal.restored(&target).await?;
         targets.push(target);
@@ -122,6 +128,38 @@ impl<'a> Target<'a> {
         parts.filter(|(_, chunk)| !self.restored.contains_key(&chunk.id()))
     }
 
+    /// The separator is fixed when a bucket is created, so it could not be corrected afterwards.
+    fn check_groups(&self, view: &View) -> Result<(), Failure> {
+        let name = self.policy.shown_name();
+        let saved = self.policy.group_by;
+        let level = view.feature_level();
+        if saved.is_some() && level < GROUPS {
+            return Err(Failure::usage(format!(
+                "bucket {name} has key groups, which require feature level {GROUPS}, but the \
+                 cluster is at level {level}"
+            ))
+            .advise(format!(
+                "upgrade all nodes, and check the level with `annulet cluster status`, or pass \
+                 --exclude-bucket {}",
+                self.saved.policy.shown_name()
+            )));
+        }
+        let current = self
+            .existing
+            .as_ref()
+            .map(|bucket| view.groups(bucket.number));
+        let current = current.map_or(saved, |groups| groups.map(|groups| groups.separator));
+        if current == saved {
+            return Ok(());
+        }
+        let [current, saved] = [current, saved].map(|separator| match separator {
+            Some(separator) => format!("the group separator {separator:?}"),
+            None => "no group separator".to_owned(),
+        });
+        let why = format!("bucket {name} has {current}, but the backup has {saved}");
+        Err(Failure::usage(why).advise(ALTERNATIVES))
+    }
+
     fn check(&self, view: &View, journal: &Journal<'_>, overwrite: bool) -> Result<(), Failure> {
         let replicas_max = view.table.list_length;
         let policy = &self.policy;
@@ -140,8 +178,6 @@ impl<'a> Target<'a> {
                  --list-length {replicas}`"
             )));
         };
-        let alternatives = "delete it with `annulet bucket delete`, or restore it under another \
-                            name with --bucket and --as";
         if (existing.mode, existing.merge) != (policy.mode, policy.merge) {
             let kind = |mode: Mode, merge| match merge {
                 Some(merge) => format!("{mode} with merge {merge}"),
@@ -152,14 +188,14 @@ impl<'a> Target<'a> {
                 kind(existing.mode, existing.merge),
                 kind(policy.mode, policy.merge)
             ))
-            .advise(alternatives));
+            .advise(ALTERNATIVES));
         }
         let homes = view.bucket_regions(existing.number);
         let mut used = view.members.iter().map(|node| &node.region);
         if let Some(region) = used.find(|r| includes(homes, r) && !includes(&policy.regions, r)) {
             let region = output::readable(region.as_bytes());
             let why = format!("bucket {name} is stored in `{region}`, outside its saved regions");
-            return Err(Failure::usage(why).advise(format!("pass --regions all, {alternatives}")));
+            return Err(Failure::usage(why).advise(format!("pass --regions all, {ALTERNATIVES}")));
         }
         let has_keys = !self.saved.chunks.is_empty();
         if self.holds_data && has_keys && self.claim.is_none() && !overwrite {
@@ -167,7 +203,7 @@ impl<'a> Target<'a> {
             if journal.is_void() {
                 why += ", and the earlier restore of this backup is too old to resume";
             }
-            return Err(Failure::usage(why).advise(format!("pass --overwrite, {alternatives}")));
+            return Err(Failure::usage(why).advise(format!("pass --overwrite, {ALTERNATIVES}")));
         }
         Ok(())
     }
@@ -204,7 +240,11 @@ impl<'a> Target<'a> {
                 max_bytes: (max_bytes != current.max_bytes).then_some(max_bytes),
                 evict,
             };
-            return client.set_bucket(&policy.name, &changes).await;
+            let changes = BucketSpec {
+                group_max_bytes: policy.group_max_bytes,
+                ..BucketSpec::try_from(&changes)?
+            };
+            return client.set_bucket_with(&policy.name, &changes).await;
         }
         let spec = BucketSpec {
             mode: Some(policy.mode),
@@ -218,6 +258,8 @@ impl<'a> Target<'a> {
             merge: policy.merge,
             grace,
             regions: policy.regions.clone(),
+            group_by: policy.group_by,
+            group_max_bytes: policy.group_max_bytes,
             ..BucketSpec::default()
         };
         client.create_bucket_with(&policy.name, &spec).await
@@ -227,7 +269,9 @@ impl<'a> Target<'a> {
     fn warnings(&self, bucket: &BucketPolicy, view: &View) -> Vec<String> {
         let name = self.policy.shown_name();
         let mut actual = Policy::of(bucket, view);
-        actual.max_bytes = actual.max_bytes.or(self.suspended_quota);
+        let suspended = |limit| self.suspended.get(&limit).copied();
+        actual.max_bytes = actual.max_bytes.or(suspended(Limit::Quota));
+        actual.group_max_bytes = suspended(Limit::Group).or(actual.group_max_bytes);
         let actual = json!(actual);
         let wanted = json!(self.policy);
         let fields = wanted.as_object().into_iter().flatten();
@@ -302,3 +346,7 @@ async fn holds_data(
     let mut pages = Pages::of(client.bucket(&bucket.name), options, Some(1))?;
     Ok(pages.next(|_| ()).await?.is_some())
 }
+
+/// The advice for a bucket that cannot take the backup.
+const ALTERNATIVES: &str = "delete it with `annulet bucket delete`, or restore it under another \
+                            name with --bucket and --as";

@@ -231,7 +231,7 @@ pub(super) async fn retry<T>(
     let result = retry::repeat("a batch", attempt, say).await;
     result.map_err(|error| {
         let cause = if is_over_quota(&error) {
-            "the bucket's quota is in force; raise it if you restore selected keys, then"
+            "a quota or a group limit is in force; raise it if you restore selected keys, then"
         } else {
             CHECK
         };

@@ -41,6 +41,12 @@ function limitCell({ max_bytes, evict }) {
 }
 
 /** @param {Bucket} bucket */
+function groupsCell({ group_by: separator, group_max_bytes: limit }) {
+  if (separator === null || limit === null) return 'none'
+  return `by “${format.visible(separator)}”, ${format.bytes(limit)} each`
+}
+
+/** @param {Bucket} bucket */
 function used({ bytes, max_bytes }) {
   return bytes === null || max_bytes === null ? null : bytes / max_bytes
 }
@@ -97,6 +103,7 @@ const COLUMNS = [
     (ms) => (ms === null ? 'none' : format.duration(ms)),
     'For writes that specify none',
   ),
+  { ...textColumn('Groups', groupsCell), help: 'The separator, and the limit of each group' },
   numberColumn('Keys', (bucket) => bucket.keys, format.count, 'Keys that have a value'),
   numberColumn('Size', (bucket) => bucket.bytes, sizeCell, 'One copy of the keys and values'),
   { title: 'Limit', cell: limitCell, order: (bucket) => bucket.max_bytes, isNumber: true },

@@ -9,6 +9,7 @@ import { current, places } from './place.js'
 /** @param {Bucket[]} buckets */
 export function offerBuckets(buckets) {
   names = buckets.map(({ name }) => name).sort(format.compareNames)
+  separators = new Map(buckets.map(({ name, group_by }) => [name, group_by]))
   if (current === place) render(false)
 }
 
@@ -24,12 +25,45 @@ function render(isArrival) {
   updateOptions(bucket, offered.map((one) => [one, format.visible(one)]), name)
   if (name === '' && names?.[0]) return place.set({ bucket: names[0] })
   if (isArrival || text !== searched) prefix.value = searched = text
-  const wantedList = JSON.stringify([name, text, place.get('cursor')])
+  const wantedOrder = JSON.stringify(order())
+  if (isArrival || wantedOrder !== ordered) {
+    ordered = wantedOrder
+    after.value = place.get('after')
+    reverse.checked = place.get('reverse') !== ''
+  }
+  showOrder()
+  const wantedList = JSON.stringify([name, text, wantedOrder, place.get('cursor')])
   const wantedValue = JSON.stringify([name, key])
   if (wantedList !== listed) void showList((listed = wantedList))
   if (wantedValue !== read) void open((read = wantedValue))
   markKey()
   showValue()
+}
+
+/** The parameters of an ordered scan that the URL names. */
+function order() {
+  /** @type {Record<string, string | Uint8Array>} */
+  const parameters = {}
+  if (place.get('after') !== '') parameters.start_after = format.parseKey(place.get('after'))
+  if (place.get('reverse') !== '') parameters.reverse = 'true'
+  return parameters
+}
+
+/**
+ * Whether a search reads one group.
+ * @param {string} name
+ * @param {string} text
+ */
+function isOfGroup(name, text) {
+  const separator = separators.get(name)
+  return !!separator && format.parseKey(text).includes(separator.charCodeAt(0))
+}
+
+/** Names the order of the list, and offers to change it while the search field names a group. */
+function showOrder() {
+  const sorted = place.get('reverse') === '' ? 'in key order' : 'in reverse key order'
+  update(orderLabel, isOfGroup(place.get('bucket'), place.get('prefix')) ? sorted : 'in hash order')
+  after.hidden = direction.hidden = !isOfGroup(bucket.value, prefix.value)
 }
 
 /** @param {string} request */
@@ -40,7 +74,7 @@ async function showList(request) {
   update(list, message(name === '' ? 'No bucket is selected.' : 'Searching…'))
   if (name === '') return
   try {
-    const search = { bucket: name, prefix: format.parseKey(text) }
+    const search = { bucket: name, prefix: format.parseKey(text), ...order() }
     /** @type {KeyPage} */
     const page = await (await get('keys', cursor ? { ...search, cursor } : search)).json()
     if (request !== listed) return
@@ -77,7 +111,7 @@ function turnPage(cursor, step) {
 
 function noKeys() {
   if (nextCursor !== null) return message('No match so far. Choose Next to continue the search.')
-  if (place.get('cursor') !== '') return message('There are no more keys.')
+  if (place.get('cursor') || place.get('after')) return message('There are no more keys.')
   const text = place.get('prefix')
   if (text === '') return message('This bucket is empty.')
   return message(`No key starts with this prefix.${escapeHint(text)}`)
@@ -182,6 +216,10 @@ const HEX_BYTES_MAX = 4096
 let names = null
 /** The prefix that the search field was last set to. */
 let searched = ''
+/** The same for the controls of the order. */
+let ordered = ''
+/** @type {Map<string, string | null>} The group separator of each bucket. */
+let separators = new Map()
 /** @type {Map<string, string>} For each cursor, that of the page before. */
 const earlierCursors = new Map()
 /** @type {string | null} */
@@ -197,6 +235,10 @@ let read = null
 const place = places.keys
 const bucket = byId('key-bucket', HTMLSelectElement)
 const prefix = byId('key-prefix', HTMLInputElement)
+const after = byId('key-after', HTMLInputElement)
+const direction = byId('key-direction', HTMLElement)
+const reverse = byId('key-reverse', HTMLInputElement)
+const orderLabel = byId('key-order', HTMLElement)
 const list = byId('key-list', HTMLElement)
 const pageLabel = byId('key-page', HTMLElement)
 const previous = byId('key-previous', HTMLButtonElement)
@@ -206,7 +248,16 @@ const hex = byId('value-hex', HTMLInputElement)
 
 function search() {
   listed = null
-  place.go({ bucket: bucket.value, prefix: prefix.value, cursor: '', page: '', key: '' })
+  const isOrdered = isOfGroup(bucket.value, prefix.value)
+  place.go({
+    bucket: bucket.value,
+    prefix: prefix.value,
+    after: isOrdered ? after.value : '',
+    reverse: isOrdered && reverse.checked ? 'on' : '',
+    cursor: '',
+    page: '',
+    key: '',
+  })
 }
 
 /** @param {string} key */
@@ -223,6 +274,8 @@ byId('key-search', HTMLFormElement).addEventListener('submit', (event) => {
 })
 byId('key-open', HTMLElement).addEventListener('click', () => select(prefix.value))
 bucket.addEventListener('change', search)
+reverse.addEventListener('change', search)
+prefix.addEventListener('input', showOrder)
 previous.addEventListener('click', () => {
   turnPage(earlierCursors.get(place.get('cursor')) ?? '', -1)
 })

@@ -122,6 +122,8 @@ export interface Bucket {
   ttl_ms: number | null
   max_bytes: number | null
   evict: boolean
+  group_by: string | null
+  group_max_bytes: number | null
   /** Until the move ends, `replicas` and `regions` are the settings from before it. */
   moving: boolean
   keys: number | null

@@ -1,6 +1,7 @@
 //! The Redis listener: connections, pipelines and rights. `tests/redis` covers the commands.
 
 mod client;
+mod groups;
 mod memory;
 
 use self::client::{Client, Redis, set};

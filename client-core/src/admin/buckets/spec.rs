@@ -42,7 +42,7 @@ pub struct BucketSpec {
     /// Whether the bucket evicts its least recently used values at the limit, which requires mode
     /// `lww`. By default the limit is a quota: writes that grow the bucket fail with `Overloaded`.
     pub evict: Option<bool>,
-    /// When creating, return an existing bucket of the same name and mode, unchanged.
+    /// When creating, return an existing bucket of the same name, mode and separator, unchanged.
     pub if_absent: bool,
     /// The replication factor per region, as in [`BucketOptions::replicas`].
     pub replicas: Option<u8>,
@@ -65,6 +65,12 @@ pub struct BucketSpec {
     /// `["current"]` selects the regions that the cluster has now. The default is every region,
     /// including future ones.
     pub regions: Vec<String>,
+    /// Stores keys that agree up to this ASCII character together and in order, so that a
+    /// [scan](crate::ScanOptions::prefix) of one group reads nothing else. It cannot be changed,
+    /// and clients of 0.7.0 cannot use such a bucket.
+    pub group_by: Option<char>,
+    /// The limit on the bytes of the keys and values in one copy of a group. The default is 1 GiB.
+    pub group_max_bytes: Option<u64>,
 }
 
 impl BucketSpec {
@@ -105,6 +111,7 @@ impl BucketSpec {
     /// The settings of a bucket in a view.
     pub(super) fn of(bucket: &BucketPolicy, view: &View) -> Self {
         let limit = view.size_limit(bucket.number);
+        let groups = view.groups(bucket.number);
         Self {
             if_absent: false,
             mode: Some(bucket.mode),
@@ -121,6 +128,8 @@ impl BucketSpec {
             merge: bucket.merge,
             grace: Some(Duration::from_millis(view.grace_ms(bucket.number))),
             regions: view.bucket_regions(bucket.number).to_vec(),
+            group_by: groups.map(|groups| groups.separator),
+            group_max_bytes: groups.map(|groups| groups.max_bytes),
         }
     }
 
@@ -148,6 +157,7 @@ impl BucketSpec {
         }
         .and_then(|()| bucket.validate())
         .map_err(invalid)?;
+        settings.new_groups(&bucket).map_err(invalid)?;
         Ok(settings)
     }
 
@@ -193,6 +203,8 @@ impl BucketSpec {
             max_bytes: self.max_bytes,
             evict: self.evict,
             regions: region_names(&self.regions)?,
+            group_by: self.group_by,
+            group_max_bytes: self.group_max_bytes,
         })
     }
 }

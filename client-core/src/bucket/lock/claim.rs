@@ -36,13 +36,13 @@ impl Claim {
             let start = bucket.begin_write(self.key.clone(), &options).await?;
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
             let deadline_ms = start.deadline_ms;
-            let hash = start.hash;
+            let key_id = start.key_id;
             *self.written_in() = start.view.bucket_id(&bucket.name);
             let clocks = self.clocks();
             let operation = self.rules.write(start, condition, clocks)?;
             let done = bucket.drive(operation, deadline_ms).await?;
             let lease = self.rules.lease(&done, clocks);
-            bucket.remember(hash, || Known::Register(lease.version));
+            bucket.remember(key_id, || Known::Register(lease.version));
             Ok(lease)
         };
         bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)

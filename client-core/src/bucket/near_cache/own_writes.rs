@@ -13,7 +13,7 @@ use annulet_coordinator::batch::Callback;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_coordinator::session::join;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::record::{Head, Version};
 use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
@@ -70,7 +70,7 @@ impl Bucket {
         if self.own_writes().is_none() {
             return callback;
         }
-        let keys = starts.map(|start| start.map(|start| (start.key.clone(), start.hash)));
+        let keys = starts.map(|start| start.map(|start| (start.key.clone(), start.key_id)));
         let mut batch = Batch {
             bucket: self.uncached(),
             unfinished: keys.collect(),
@@ -83,10 +83,10 @@ impl Bucket {
     }
 
     /// Remembers an acknowledged write.
-    pub(in crate::bucket) fn remember(&self, hash: KeyHash, known: impl FnOnce() -> Known) {
+    pub(in crate::bucket) fn remember(&self, key_id: KeyId, known: impl FnOnce() -> Known) {
         if let Some(writes) = self.own_writes() {
             let now_ms = self.client.shared().clock.mono_ms();
-            lock(&writes.recent).insert(hash, known(), now_ms);
+            lock(&writes.recent).insert(key_id, known(), now_ms);
         }
     }
 
@@ -101,28 +101,28 @@ impl Bucket {
             shared
                 .core()
                 .clock
-                .next_renewal_stamp(start.hash, sequence, now),
+                .next_renewal_stamp(start.key_id, sequence, now),
         )
     }
 
     /// Remembers an acknowledged touch, which the version of an `lww` record does not show.
-    pub(in crate::bucket) fn remember_touch(&self, hash: KeyHash, touch: (Version, Stamp)) {
+    pub(in crate::bucket) fn remember_touch(&self, key_id: KeyId, touch: (Version, Stamp)) {
         if let Some(writes) = self.own_writes() {
             let now_ms = self.client.shared().clock.mono_ms();
             let mut recent = lock(&writes.recent);
-            let write = recent.insert(hash, Known::Version(touch.0), now_ms);
+            let write = recent.insert(key_id, Known::Version(touch.0), now_ms);
             write.touch = write.touch.max(Some(touch));
         }
     }
 
     /// The oldest state that a read through this handle may return.
-    pub(in crate::bucket) fn own_floor(&self, hash: KeyHash) -> Option<Known> {
-        self.own_write(hash, |write| Some(write.known.clone()))
+    pub(in crate::bucket) fn own_floor(&self, key_id: KeyId) -> Option<Known> {
+        self.own_write(key_id, |write| Some(write.known.clone()))
     }
 
     /// Whether a read through this handle has missed one of the client's touches.
-    pub(in crate::bucket) fn lacks_own_touch(&self, hash: KeyHash, head: &Head) -> bool {
-        let touch = self.own_write(hash, |write| write.touch);
+    pub(in crate::bucket) fn lacks_own_touch(&self, key_id: KeyId, head: &Head) -> bool {
+        let touch = self.own_write(key_id, |write| write.touch);
         touch.is_some_and(|(version, before)| {
             head.version == version && head.expiry.is_none_or(|expiry| expiry.stamp < before)
         })
@@ -131,12 +131,12 @@ impl Bucket {
     pub(super) fn has_written(&self, key: &[u8]) -> bool {
         let view = self.client.shared().view();
         let bucket = view.bucket_named(&self.name);
-        bucket.is_some_and(|bucket| self.own_floor(view.hash(bucket.number, key)).is_some())
+        bucket.is_some_and(|bucket| self.own_floor(view.key_id(bucket.number, key)).is_some())
     }
 
-    fn own_write<T>(&self, hash: KeyHash, part: impl FnOnce(&Write) -> Option<T>) -> Option<T> {
+    fn own_write<T>(&self, key_id: KeyId, part: impl FnOnce(&Write) -> Option<T>) -> Option<T> {
         let recent = lock(&self.cache.as_ref()?.writes.recent);
-        part(recent.get(hash, self.client.shared().clock.mono_ms())?)
+        part(recent.get(key_id, self.client.shared().clock.mono_ms())?)
     }
 
     fn own_writes(&self) -> Option<Arc<OwnWrites>> {
@@ -169,16 +169,17 @@ impl<F: Fn()> Drop for OnDrop<F> {
 /// The writes of a batch. Dropping it finishes those that have no result.
 struct Batch {
     bucket: Bucket,
-    unfinished: Vec<Option<(Bytes, KeyHash)>>,
+    unfinished: Vec<Option<(Bytes, KeyId)>>,
 }
 
 impl Batch {
     fn finish(&mut self, index: usize, done: Option<&WriteDone>) {
-        let Some((key, hash)) = self.unfinished[index].take() else {
+        let Some((key, key_id)) = self.unfinished[index].take() else {
             return;
         };
         if let Some(done) = done {
-            self.bucket.remember(hash, || Known::Version(done.version));
+            self.bucket
+                .remember(key_id, || Known::Version(done.version));
         }
         self.bucket.each_store(|store| store.invalidate(&key));
     }
@@ -201,8 +202,8 @@ impl Drop for Batch {
 /// Two generations of writes. Unlike a cache, this never drops one of the last [`KEYS_MIN`] keys.
 #[derive(Debug, Default)]
 struct Recent {
-    young: HashMap<KeyHash, Write>,
-    old: HashMap<KeyHash, Write>,
+    young: HashMap<KeyId, Write>,
+    old: HashMap<KeyId, Write>,
 }
 
 #[derive(Debug)]
@@ -214,14 +215,14 @@ struct Write {
 }
 
 impl Recent {
-    fn get(&self, hash: KeyHash, now_ms: u64) -> Option<&Write> {
-        let write = self.young.get(&hash).or_else(|| self.old.get(&hash));
+    fn get(&self, key_id: KeyId, now_ms: u64) -> Option<&Write> {
+        let write = self.young.get(&key_id).or_else(|| self.old.get(&key_id));
         write.filter(|write| now_ms < write.at_ms + REMEMBERED_MS)
     }
 
-    fn insert(&mut self, hash: KeyHash, known: Known, at_ms: u64) -> &mut Write {
+    fn insert(&mut self, key_id: KeyId, known: Known, at_ms: u64) -> &mut Write {
         // Concurrent writes can finish in any order.
-        let (known, touch) = match self.get(hash, at_ms) {
+        let (known, touch) = match self.get(key_id, at_ms) {
             Some(before) => (join(before.known.clone(), known).0, before.touch),
             None => (known, None),
         };
@@ -233,7 +234,7 @@ impl Recent {
             touch,
             at_ms,
         };
-        self.young.entry(hash).insert_entry(write).into_mut()
+        self.young.entry(key_id).insert_entry(write).into_mut()
     }
 }
 
@@ -258,15 +259,15 @@ mod tests {
     fn the_newest_versions_of_recent_keys_are_remembered_within_limits() {
         let mut recent = Recent::default();
         let view = view(1);
-        let hash = |number: usize| view.hash(BUCKET, &number.to_le_bytes());
+        let key_id = |number: usize| view.key_id(BUCKET, &number.to_le_bytes());
         for number in 0..3 * KEYS_MIN {
-            recent.insert(hash(number), known(2), 0);
-            let oldest = hash(number.saturating_sub(KEYS_MIN - 1));
+            recent.insert(key_id(number), known(2), 0);
+            let oldest = key_id(number.saturating_sub(KEYS_MIN - 1));
             assert!(recent.get(oldest, REMEMBERED_MS - 1).is_some());
             assert!(recent.get(oldest, REMEMBERED_MS).is_none());
             assert!(recent.young.len() + recent.old.len() <= 2 * KEYS_MIN);
         }
-        let late = recent.insert(hash(2 * KEYS_MIN), known(1), 0);
+        let late = recent.insert(key_id(2 * KEYS_MIN), known(1), 0);
         assert_eq!(late.known, known(2));
     }
 }

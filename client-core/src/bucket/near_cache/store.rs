@@ -6,7 +6,7 @@
 
 use crate::options::{Context, Entry, ReadOptions};
 use annulet_coordinator::Result;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::level::Level;
 use annulet_protocol::view::{BucketId, View};
 use bytes::Bytes;
@@ -25,7 +25,7 @@ type Read = BoxFuture<'static, Result<Found>>;
 pub(super) struct Store {
     max_stale_us: u64,
     /// By hash, which is how change notices name keys.
-    entries: Cache<KeyHash, Cached, BySize>,
+    entries: Cache<KeyId, Cached, BySize>,
     /// At most one for each call in flight.
     reads: HashMap<Bytes, InFlight>,
     last_id: u64,
@@ -104,7 +104,7 @@ impl Store {
     /// Stores the result of a read that is still registered. The TTL is counted from the start of
     /// the read, because cluster time is in doubt after a suspension.
     pub(super) fn finish(&mut self, key: &[u8], id: u64, found: Found, ttl_ms: Option<u64>) {
-        let Some((read, hash)) = self.take(key, id).zip(self.hash(key)) else {
+        let Some((read, key_id)) = self.take(key, id).zip(self.key_id(key)) else {
             return;
         };
         let ttl_us = ttl_ms.unwrap_or(u64::MAX).saturating_mul(1_000);
@@ -115,7 +115,7 @@ impl Store {
             read_id: id,
             until_us: read.started_us + self.max_stale_us.min(ttl_us),
         };
-        self.entries.insert(hash, cached);
+        self.entries.insert(key_id, cached);
     }
 
     pub(super) fn abandon(&mut self, key: &[u8], id: u64) {
@@ -123,8 +123,8 @@ impl Store {
     }
 
     pub(super) fn invalidate(&mut self, key: &[u8]) {
-        if let Some(hash) = self.hash(key) {
-            self.entries.remove(&hash);
+        if let Some(key_id) = self.key_id(key) {
+            self.entries.remove(&key_id);
         }
         self.reads.remove(key);
     }
@@ -135,15 +135,16 @@ impl Store {
         self.reads.retain(|key, _| !key.starts_with(prefix));
     }
 
-    pub(super) fn handle_notices(&mut self, hashes: &[KeyHash]) {
-        for hash in hashes {
-            self.entries.remove(hash);
+    pub(super) fn handle_notices(&mut self, key_ids: &[KeyId]) {
+        for key_id in key_ids {
+            self.entries.remove(key_id);
         }
         if let Some((_, id)) = &self.bucket
             && !self.reads.is_empty()
         {
-            let changed: HashSet<_> = hashes.iter().collect();
-            self.reads.retain(|key, _| !changed.contains(&id.hash(key)));
+            let changed: HashSet<_> = key_ids.iter().collect();
+            self.reads
+                .retain(|key, _| !changed.contains(&id.key_id(key)));
         }
     }
 
@@ -167,12 +168,12 @@ impl Store {
     }
 
     fn entry(&self, key: &[u8]) -> Option<&Cached> {
-        let cached = self.entries.get(&self.hash(key)?);
+        let cached = self.entries.get(&self.key_id(key)?);
         cached.filter(|cached| *cached.key == *key)
     }
 
-    fn hash(&self, key: &[u8]) -> Option<KeyHash> {
-        self.bucket.as_ref().map(|(_, id)| id.hash(key))
+    fn key_id(&self, key: &[u8]) -> Option<KeyId> {
+        self.bucket.as_ref().map(|(_, id)| id.key_id(key))
     }
 
     fn take(&mut self, key: &[u8], id: u64) -> Option<InFlight> {
@@ -199,8 +200,8 @@ fn consistency(options: &ReadOptions) -> Consistency {
 
 struct BySize;
 
-impl Weighter<KeyHash, Cached> for BySize {
-    fn weight(&self, _: &KeyHash, cached: &Cached) -> u64 {
+impl Weighter<KeyId, Cached> for BySize {
+    fn weight(&self, _: &KeyId, cached: &Cached) -> u64 {
         let values = cached.found.as_ref().map_or(0, |entry| {
             let is_value = |one: &&Bytes| one.as_ptr() == entry.value.as_ptr();
             let others = entry.siblings.iter().filter(|one| !is_value(one));

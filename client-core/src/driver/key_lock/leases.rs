@@ -4,7 +4,7 @@ use crate::system::Clock;
 use annulet_coordinator::strong::lease::busy;
 use annulet_coordinator::strong::lease::queue::{Obstacle, Queue, Ticket};
 use annulet_coordinator::{Error, Result};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 /// A lock's hash and key.
-type Slot = (KeyHash, Bytes);
+type Slot = (KeyId, Bytes);
 
 /// The queues of the locks in use.
 #[derive(Debug, Default)]

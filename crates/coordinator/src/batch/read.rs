@@ -219,8 +219,9 @@ impl BatchRead {
             _ => (None, None),
         };
         if let Some(head) = &head {
-            let hash = self.keys[index].hash;
-            core.clock.observe(hash, head.version.stamp, now);
+            let Key { key, hash, .. } = &self.keys[index];
+            let key_id = self.ctx.hasher().id_at(*hash, key);
+            core.clock.observe(key_id, head.version.stamp, now);
         }
         let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
         let value = value.filter(|_| live);

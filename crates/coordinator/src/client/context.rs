@@ -6,7 +6,8 @@ use super::{Core, Home, Now};
 use crate::error::{Error, ErrorKind, Reason, Result};
 use crate::{Attempt, Outgoing};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::group::KeyHasher;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{BUDGET_MS_MAX, SKEW_MS_MAX};
@@ -30,6 +31,8 @@ pub struct OpContext {
     pub key: Bytes,
     /// The key's position on the ring.
     pub hash: KeyHash,
+    /// The key's identity.
+    pub key_id: KeyId,
     /// The operation's id, which is the same in every retry.
     pub op: OpId,
     /// The index in the view's table of the region that local levels use: the client's, or the
@@ -66,6 +69,11 @@ impl OpContext {
     pub fn bucket(&self) -> &Bucket {
         // `begin` and `move_to` set the index and the view together, and views are immutable.
         &self.view.buckets[self.place]
+    }
+
+    /// The hasher of the bucket's keys.
+    pub fn hasher(&self) -> KeyHasher {
+        self.view.hasher(self.bucket().number)
     }
 
     /// The key's replicas in this view.
@@ -250,6 +258,7 @@ impl OpContext {
             ..self.op
         };
         Self {
+            key_id: self.hasher().id_at(hash, &key),
             key,
             hash,
             op,

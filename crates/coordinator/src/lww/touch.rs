@@ -92,11 +92,11 @@ impl Touching {
             return Err(ctx.bucket_deleted());
         }
         if let Some(expiry) = head.expiry {
-            core.clock.observe(ctx.hash, expiry.stamp, now);
+            core.clock.observe(ctx.key_id, expiry.stamp, now);
         }
         let stamp = core
             .clock
-            .next_renewal_stamp(ctx.hash, ctx.op.sequence, now);
+            .next_renewal_stamp(ctx.key_id, ctx.op.sequence, now);
         let at_ms = self.expires_at_ms.unwrap_or(0);
         let bucket = ctx.bucket().number;
         let expiry = Expiry::seal(bucket, &ctx.key, &head.version, at_ms, stamp);

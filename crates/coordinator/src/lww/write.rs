@@ -356,7 +356,7 @@ impl WriteOperation {
         self.taken.push(node);
         self.restamps.may_be_readable |= written.superseded.is_none();
         if let Some(version) = written.superseded {
-            core.clock.observe(self.ctx.hash, version.stamp, now);
+            core.clock.observe(self.ctx.key_id, version.stamp, now);
             self.superseded = self.superseded.max(Some(version));
             self.order.superseded.push((node, written));
         }
@@ -441,7 +441,7 @@ impl WriteOperation {
         self.order.wake_ms = None;
         if self.is_own_write() {
             let own_writes = &mut core.clock.own_writes;
-            own_writes.end(self.ctx.hash, self.ctx.op.sequence, has_succeeded);
+            own_writes.end(self.ctx.key_id, self.ctx.op.sequence, has_succeeded);
         }
     }
 
@@ -516,12 +516,12 @@ impl Coordinator for WriteOperation {
             self.fail(core, error, &mut effects);
             return effects;
         }
-        let (hash, sequence) = (self.ctx.hash, self.ctx.op.sequence);
+        let (key_id, sequence) = (self.ctx.key_id, self.ctx.op.sequence);
         if self.is_own_write()
             && core
                 .clock
                 .own_writes
-                .send(hash, sequence, self.ctx.deadline_ms)
+                .send(key_id, sequence, self.ctx.deadline_ms)
         {
             self.take_new_stamp(core, now);
         }

@@ -239,7 +239,7 @@ impl Replies for LwwReplies {
     fn done(&self, core: &mut Core, now: Now, ctx: &OpContext, with_value: bool) -> ReadDone {
         let head = self.newest();
         if let Some(head) = &head {
-            core.clock.observe(ctx.hash, head.version.stamp, now);
+            core.clock.observe(ctx.key_id, head.version.stamp, now);
         }
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();

@@ -5,9 +5,10 @@
 //! an older version, or did not find, is then read individually, like any other read in the
 //! session.
 
-use super::{ScanDone, Scanned, position};
-use crate::session::Session;
-use annulet_protocol::hash::{KeyHash, storage_key};
+use super::{Order, ScanDone, Scanned, position};
+use crate::session::{Placed, Session};
+use annulet_protocol::group::KeyHasher;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::Known;
 use annulet_protocol::view::View;
@@ -26,10 +27,11 @@ pub enum Found {
     Unread(Bytes),
 }
 
-/// The buffered entries of one part of a bucket, in storage key order.
+/// The buffered entries of one part of a bucket, in the order of the scan.
 #[derive(Debug, Default)]
 pub struct Part {
-    bucket: u32,
+    hasher: KeyHasher,
+    order: Order,
     /// Indexed by storage key, which is ring order.
     found: BTreeMap<Bytes, Found>,
     /// The cursor up to which entries have been returned.
@@ -79,23 +81,20 @@ impl Found {
 }
 
 impl Part {
-    /// Buffers the page that was read after the cursor `after`. Expiry is evaluated at `now_ms`.
-    pub fn new(view: &View, after: Bytes, done: ScanDone, now_ms: u64, keys_only: bool) -> Self {
-        let bucket = done.bucket;
+    /// Buffers the page that was read. Expiry is evaluated at `now_ms`.
+    pub fn new(view: &View, done: ScanDone, now_ms: u64, keys_only: bool) -> Self {
+        let hasher = view.hasher(done.bucket);
         let entries = done.entries.into_iter();
         let found = entries
             .map(|scanned| Found::new(scanned, now_ms, keys_only))
             .chain(done.absent.into_iter().map(|key| Found::Gone(key, None)))
             .chain(done.unsettled.into_iter().map(Found::Unread));
-        let place = |found: Found| {
-            let key = found.key();
-            let at = storage_key(view.hash(bucket, key), bucket, key);
-            (at, found)
-        };
+        let place = |found: Found| (hasher.storage_key(found.key()), found);
         Self {
-            bucket,
+            hasher,
+            order: done.order,
             found: found.map(place).collect(),
-            returned: after,
+            returned: done.after,
             end: done.cursor,
             prefix: Bytes::new(),
         }
@@ -123,9 +122,13 @@ impl Part {
         &self.returned
     }
 
-    /// The remaining entries, in ring order.
+    /// The remaining entries, in the order of the scan.
     pub fn iter(&self) -> impl Iterator<Item = &Found> {
-        self.found.values()
+        let mut rest = self.found.values();
+        std::iter::from_fn(move || match self.order {
+            Order::Ring | Order::Ascending => rest.next(),
+            Order::Descending => rest.next_back(),
+        })
     }
 
     /// Drops the keys without a value, which only a session needs.
@@ -138,33 +141,48 @@ impl Part {
     /// than the session has seen.
     pub fn apply_session(&mut self, session: &Session) {
         let last = self.end.as_deref().map_or(KeyHash(u64::MAX), position);
-        for (hash, key, known) in session.seen(self.bucket, (position(&self.returned), last)) {
-            let first = Bytes::copy_from_slice(&hash.0.to_be_bytes());
-            let next = self.found.range(first.clone()..).next();
-            let (at, key) = match (next.filter(|(at, _)| at.starts_with(&first)), key) {
-                (Some((_, found)), _) if found.shows(known) => continue,
-                (Some((at, found)), _) => (at.clone(), found.key().clone()),
-                (None, Some(key)) => (storage_key(hash, self.bucket, key), key.clone()),
-                // Keys known only by hash were already checked when the page was read.
-                (None, None) => continue,
+        let token_range = match self.hasher.group(&self.prefix) {
+            Some(group) => (group, group),
+            None => (position(&self.returned), last),
+        };
+        for seen in session.seen(self.hasher, token_range) {
+            let Some(key) = seen.key.cloned().or_else(|| self.key_of(seen)) else {
+                // Keys known only by identity were already checked when the page was read.
+                continue;
             };
-            let is_within = at > self.returned && self.end.as_ref().is_none_or(|end| at <= *end);
-            if is_within && key.starts_with(&self.prefix) {
+            let at = self.hasher.storage_key(&key);
+            let is_after = |cursor: &Bytes| self.order.precedes(cursor, &at);
+            let is_within = is_after(&self.returned) && !self.end.as_ref().is_some_and(is_after);
+            let is_shown = self.found.get(&at).is_some_and(|one| one.shows(seen.known));
+            if is_within && !is_shown && key.starts_with(&self.prefix) {
                 self.found.insert(at, Found::Unread(key));
             }
         }
     }
 
+    /// The buffered key that has the identity of a session's entry.
+    fn key_of(&self, seen: Placed<'_>) -> Option<Bytes> {
+        let first = Bytes::copy_from_slice(&seen.position.0.to_be_bytes());
+        let next = self.found.range(first..);
+        let same = next.take_while(|(at, _)| position(at) == seen.position);
+        let mut keys = same.map(|(_, found)| found.key());
+        keys.find(|key| self.hasher.id(key) == seen.id).cloned()
+    }
+
     /// Removes the first entry as returned, and records it in `session`. A key that was read
     /// individually is already recorded.
     pub fn pass(&mut self, session: Option<&mut Session>) {
-        let Some((at, found)) = self.found.pop_first() else {
+        let next = match self.order {
+            Order::Ring | Order::Ascending => self.found.pop_first(),
+            Order::Descending => self.found.pop_last(),
+        };
+        let Some((at, found)) = next else {
             return;
         };
         if let (Some(session), Found::Whole(_) | Found::Gone(..)) = (session, &found) {
-            let hash = position(&at);
-            session.pass(hash, found.version());
-            session.place(hash, self.bucket, found.key());
+            let id = self.hasher.id_at(position(&at), found.key());
+            session.pass(id, found.version());
+            session.place(id, self.hasher, found.key());
         }
         self.returned = at;
     }
@@ -175,12 +193,13 @@ mod tests {
     use super::*;
     use crate::testing::{BUCKET, WALL_MS, view};
     use annulet_protocol::ballot::Ballot;
+    use annulet_protocol::hash::KeyId;
     use annulet_protocol::ids::{Incarnation, OpId};
     use annulet_protocol::record::{Origin, Record};
     use annulet_protocol::timestamp::Stamp;
 
-    fn hash(name: &str) -> KeyHash {
-        view(1).hash(BUCKET, name.as_bytes())
+    fn id(name: &str) -> KeyId {
+        view(1).key_id(BUCKET, name.as_bytes())
     }
 
     /// An entry on which the replicas agree. It is a tombstone unless `live`.
@@ -205,15 +224,15 @@ mod tests {
             bucket: BUCKET,
             ..done
         };
-        Part::new(&view(1), Bytes::new(), done, WALL_MS, false)
+        Part::new(&view(1), done, WALL_MS, false)
     }
 
     /// A session that has seen `known` for each of these keys.
     fn session(names: &[&'static str], known: &Known) -> Session {
         let mut session = Session::default();
         for name in names {
-            session.observe(hash(name), known.clone(), true);
-            session.place(hash(name), BUCKET, name.as_bytes());
+            session.observe(id(name), known.clone(), true);
+            session.place(id(name), view(1).hasher(BUCKET), name.as_bytes());
         }
         session
     }
@@ -248,7 +267,7 @@ mod tests {
                 entries: vec![scanned("short", 1, true), long, scanned("gone", 1, false)],
                 ..ScanDone::default()
             };
-            let part = Part::new(&view(1), Bytes::new(), done, WALL_MS, keys_only);
+            let part = Part::new(&view(1), done, WALL_MS, keys_only);
             assert_eq!(unread(&part), expected);
             assert_eq!(part.iter().count(), 3);
         }
@@ -284,11 +303,11 @@ mod tests {
     #[test]
     fn session_check_covers_only_the_rest_of_the_page() {
         let mut names = ["a", "b", "c"];
-        names.sort_by_key(|name| hash(name));
+        names.sort_by_key(|name| id(name));
         let [returned, left, next] = names;
         let mut found = part(ScanDone {
             entries: vec![scanned(returned, 1, true), scanned(left, 1, true)],
-            cursor: Some(storage_key(hash(left), BUCKET, left.as_bytes())),
+            cursor: Some(view(1).hasher(BUCKET).storage_key(left.as_bytes())),
             ..ScanDone::default()
         });
         found.pass(None);
@@ -309,9 +328,9 @@ mod tests {
         while !found.is_empty() {
             found.pass(Some(&mut session));
         }
-        assert_eq!(session.floor(hash("shown")), Some(&seen));
+        assert_eq!(session.floor(id("shown")), Some(&seen));
         assert!(
-            session.may_ask_few(hash("read")),
+            session.may_ask_few(id("read")),
             "the key's own read records it"
         );
 
@@ -320,6 +339,6 @@ mod tests {
             ..ScanDone::default()
         });
         found.pass(Some(&mut session));
-        assert!(!session.may_ask_few(hash("absent")));
+        assert!(!session.may_ask_few(id("absent")));
     }
 }

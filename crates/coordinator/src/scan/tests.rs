@@ -23,7 +23,12 @@ fn scan(level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
 
 fn scan_of(mut core: Core, level: Level, after: Bytes, limits: PageLimits) -> Rig<ScanOperation> {
     let ctx = core.begin_scan(NOW, "b", Some(level), TIMEOUT_MS);
-    let machine = ScanOperation::new(ctx.expect("a valid call"), after, limits);
+    let machine = ScanOperation::new(
+        ctx.expect("a valid call"),
+        after,
+        &Selection::default(),
+        limits,
+    );
     Rig::new(core, machine.expect("a valid scan"))
 }
 
@@ -192,7 +197,8 @@ fn a_cursor_of_another_bucket_is_refused() {
     let ctx = core().begin_scan(NOW, "b", None, TIMEOUT_MS);
     let ctx = ctx.expect("a valid call");
     let cursor = storage_key(KeyHash(7), BUCKET + 1, b"a");
-    let error = ScanOperation::new(ctx, cursor, LIMITS).expect_err("the scan would skip keys");
+    let error = ScanOperation::new(ctx, cursor, &Selection::default(), LIMITS)
+        .expect_err("the scan would skip keys");
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
 }
 
@@ -292,7 +298,8 @@ fn scan_walks_the_token_ranges_to_the_end_of_the_ring() {
         let ctx = core
             .begin_scan(NOW, "b", None, TIMEOUT_MS)
             .expect("a valid call");
-        let machine = ScanOperation::new(ctx, after, LIMITS).expect("a valid scan");
+        let machine =
+            ScanOperation::new(ctx, after, &Selection::default(), LIMITS).expect("a valid scan");
         let mut rig = Rig::new(core, machine);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
         for node in nodes {
@@ -385,7 +392,8 @@ const SEEN: Stamp = Stamp(5);
 /// A scan at level `one` in a session that has seen this key of this bucket in another process.
 fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
     let seen = Seen {
-        hash: view(1).hash(BUCKET, name.as_bytes()),
+        id: view(1).key_id(BUCKET, name.as_bytes()),
+        group: None,
         bucket: Some(bucket),
         known: Known::Version(Version {
             stamp: SEEN,
@@ -398,7 +406,12 @@ fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
     });
     let mut core = core();
     let ctx = core.begin_scan(NOW, "b", Some(Level::One), TIMEOUT_MS);
-    let machine = ScanOperation::new(ctx.expect("a valid call"), Bytes::new(), LIMITS);
+    let machine = ScanOperation::new(
+        ctx.expect("a valid call"),
+        Bytes::new(),
+        &Selection::default(),
+        LIMITS,
+    );
     let machine = machine.and_then(|machine| machine.in_session(&session));
     Rig::new(core, machine.expect("a valid scan"))
 }

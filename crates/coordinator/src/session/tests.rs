@@ -7,6 +7,10 @@ use annulet_protocol::siblings::{Actor, Siblings, Write};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
+fn hasher(bucket: u32) -> KeyHasher {
+    crate::testing::view(1).hasher(bucket)
+}
+
 fn version(number: u64) -> Known {
     Known::Version(Version {
         stamp: Stamp(number),
@@ -20,7 +24,7 @@ fn key(number: u64) -> Bytes {
 
 fn unsettled(number: u64) -> Unsettled {
     Unsettled {
-        hash: KeyHash(number),
+        key_id: KeyId(number),
         bucket: BUCKET,
         key: key(number),
         known: version(1),
@@ -76,16 +80,16 @@ fn settling_level_depends_on_the_bucket_mode() {
 #[test]
 fn settling_has_no_effect_if_a_newer_version_was_seen() {
     let mut session = Session::default();
-    session.observe(KeyHash(1), version(1), false);
+    session.observe(KeyId(1), version(1), false);
     session.settle(&unsettled(1));
-    assert!(session.entries[&KeyHash(1)].settled);
-    session.observe(KeyHash(2), version(2), false);
+    assert!(session.entries[&KeyId(1)].settled);
+    session.observe(KeyId(2), version(2), false);
     session.settle(&unsettled(2));
-    assert!(!session.entries[&KeyHash(2)].settled);
-    session.remove(KeyHash(2));
+    assert!(!session.entries[&KeyId(2)].settled);
+    session.remove(KeyId(2));
     assert_eq!(session.entries.len(), session.order.len());
     assert!(
-        session.may_ask_few(KeyHash(2)),
+        session.may_ask_few(KeyId(2)),
         "a removed key must not force a quorum read"
     );
 }
@@ -93,7 +97,7 @@ fn settling_has_no_effect_if_a_newer_version_was_seen() {
 #[test]
 fn session_floor_never_decreases() {
     let mut session = Session::default();
-    let key = KeyHash(1);
+    let key = KeyId(1);
     session.observe(key, version(5), true);
     session.observe(key, version(3), false);
     assert_eq!(session.floor(key), Some(&version(5)));
@@ -104,13 +108,13 @@ fn session_floor_never_decreases() {
     session.observe(key, version(6), false);
     assert_eq!(session.floor(key), Some(&version(6)));
     assert!(!session.entries[&key].settled);
-    assert_eq!(session.floor(KeyHash(2)), None);
+    assert_eq!(session.floor(KeyId(2)), None);
 }
 
 #[test]
 fn entry_of_a_repeatedly_written_key_stays_bounded() {
     let mut session = Session::default();
-    let hash = KeyHash(1);
+    let key_id = KeyId(1);
     let key = key(1);
     let client = Incarnation([2; 16]);
     let actor = Actor {
@@ -131,9 +135,9 @@ fn entry_of_a_repeatedly_written_key_stays_bounded() {
         let put = record.put(&seen, (write, false), (actor, stamp), 100);
         put.expect("the write replaces the previous one");
         record.forget_past(number);
-        session.observe(hash, Known::Siblings(record.bare()), true);
+        session.observe(key_id, Known::Siblings(record.bare()), true);
     }
-    let Some(Known::Siblings(seen)) = session.floor(hash) else {
+    let Some(Known::Siblings(seen)) = session.floor(key_id) else {
         panic!("the session has no siblings for the key");
     };
     assert!(seen.agrees(&record));
@@ -143,7 +147,7 @@ fn entry_of_a_repeatedly_written_key_stays_bounded() {
 #[test]
 fn majority_with_an_older_version_does_not_settle_the_key() {
     let mut session = Session::default();
-    let key = KeyHash(1);
+    let key = KeyId(1);
     let settled = |session: &Session| session.entries[&key].settled;
     session.observe(key, version(5), false);
     session.observe(key, version(3), true);
@@ -168,16 +172,16 @@ fn write_timestamp_exceeds_the_version_that_the_session_saw() {
         })
     };
     let mut session = Session::default();
-    session.observe(KeyHash(1), ahead(600), true);
-    session.observe(KeyHash(2), ahead(300), true);
+    session.observe(KeyId(1), ahead(600), true);
+    session.observe(KeyId(2), ahead(300), true);
     let mut core = core();
     session.advance_clock(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 300);
     let ctx = crate::testing::begin(&mut core, annulet_ring::quorum::Side::Write, Level::One);
     let of = |hash| ctx.of_key(0, ctx.key.clone(), KeyHash(hash));
-    let stamp = core.next_stamp_after(&of(1), session.floor(KeyHash(1)), NOW);
+    let stamp = core.next_stamp_after(&of(1), session.floor(KeyId(1)), NOW);
     assert!(stamp > Stamp::at(WALL_MS + 600), "{stamp:?}");
-    let other = core.next_stamp_after(&of(3), session.floor(KeyHash(3)), NOW);
+    let other = core.next_stamp_after(&of(3), session.floor(KeyId(3)), NOW);
     assert!(other < Stamp::at(WALL_MS + 301), "{other:?}");
 }
 
@@ -197,30 +201,30 @@ fn token_carries_the_expiry_time_to_another_client() {
 fn only_settled_keys_are_evicted_and_then_read_at_quorum() {
     let mut session = Session::default();
     for number in 0..=SESSION_KEYS_MAX as u64 {
-        session.observe(KeyHash(number), version(1), number == 7);
+        session.observe(KeyId(number), version(1), number == 7);
     }
-    let level = |session: &Session, key, level| session.level(KeyHash(key), level, 3);
+    let level = |session: &Session, key, level| session.level(KeyId(key), level, 3);
     assert_eq!(level(&session, 7, Level::One), Level::One);
     assert_eq!(session.crowded(), None);
     assert_eq!(
-        session.floor(KeyHash(7)),
+        session.floor(KeyId(7)),
         None,
         "the oldest settled key must be evicted"
     );
     assert_eq!(level(&session, 7, Level::One), Level::Quorum);
     assert_eq!(level(&session, 7, Level::All), Level::All);
     assert_eq!(level(&session, 8, Level::One), Level::One);
-    session.observe(KeyHash(9_999), version(1), false);
+    session.observe(KeyId(9_999), version(1), false);
     assert_eq!(
         session.crowded(),
         None,
         "this process has used none of them"
     );
     for number in 5..9 {
-        session.place(KeyHash(number), BUCKET, &key(number));
+        session.place(KeyId(number), hasher(BUCKET), &key(number));
     }
     assert_eq!(session.crowded(), Some(unsettled(5)));
-    session.observe(KeyHash(5), version(1), true);
+    session.observe(KeyId(5), version(1), true);
     assert_eq!(session.crowded(), None);
     assert_eq!(session.entries.len(), SESSION_KEYS_MAX);
 }
@@ -228,16 +232,16 @@ fn only_settled_keys_are_evicted_and_then_read_at_quorum() {
 #[test]
 fn session_reports_evictions_of_keys_used_since_a_given_point() {
     let mut session = Session::default();
-    session.observe(KeyHash(0), version(1), true);
+    session.observe(KeyId(0), version(1), true);
     let early = session.uses();
-    session.observe(KeyHash(1), version(1), true);
+    session.observe(KeyId(1), version(1), true);
     let late = session.uses();
     for number in 2..=SESSION_KEYS_MAX as u64 + 1 {
-        session.observe(KeyHash(number), version(1), false);
+        session.observe(KeyId(number), version(1), false);
     }
     assert!(!session.has_forgotten_since(0));
     assert_eq!(session.crowded(), None);
-    assert_eq!(session.floor(KeyHash(1)), None);
+    assert_eq!(session.floor(KeyId(1)), None);
     assert!(session.has_forgotten_since(early));
     assert!(!session.has_forgotten_since(late));
 }
@@ -246,13 +250,13 @@ fn session_reports_evictions_of_keys_used_since_a_given_point() {
 fn full_session_must_settle_a_key_before_adding_another() {
     let mut session = Session::default();
     for number in 0..KEYS_MAX as u64 {
-        assert_eq!(session.full(KeyHash(number)), None);
-        session.observe(KeyHash(number), version(1), false);
-        session.place(KeyHash(number), BUCKET, &key(number));
+        assert_eq!(session.full(KeyId(number)), None);
+        session.observe(KeyId(number), version(1), false);
+        session.place(KeyId(number), hasher(BUCKET), &key(number));
     }
-    let another = KeyHash(KEYS_MAX as u64);
+    let another = KeyId(KEYS_MAX as u64);
     assert_eq!(
-        session.full(KeyHash(5)),
+        session.full(KeyId(5)),
         None,
         "a known key needs no new entry"
     );
@@ -262,16 +266,16 @@ fn full_session_must_settle_a_key_before_adding_another() {
     session.settle(&unsettled(0));
     assert_eq!(session.full(another), None);
     assert_eq!(session.entries.len(), KEYS_MAX - 1);
-    assert_eq!(session.floor(KeyHash(0)), None);
-    assert_eq!(session.floor(KeyHash(1)), Some(&version(1)));
+    assert_eq!(session.floor(KeyId(0)), None);
+    assert_eq!(session.floor(KeyId(1)), Some(&version(1)));
 }
 
 /// A session with `keys` unsettled keys, which it cannot evict.
 fn crowded(keys: usize) -> Session {
     let mut session = Session::default();
     for number in 0..keys as u64 {
-        session.observe(KeyHash(number), version(1), false);
-        session.place(KeyHash(number), BUCKET, &key(number));
+        session.observe(KeyId(number), version(1), false);
+        session.place(KeyId(number), hasher(BUCKET), &key(number));
     }
     session
 }
@@ -309,7 +313,7 @@ fn one_caller_settles_excess_keys_down_to_the_limit() {
         !session.begins_to_settle(5),
         "the session is within its limit again"
     );
-    session.observe(KeyHash(0), version(1), false);
+    session.observe(KeyId(0), version(1), false);
     assert!(session.begins_to_settle(5));
 }
 
@@ -336,13 +340,13 @@ fn scanned_versions_are_recorded_up_to_the_key_limit() {
         Known::Register(_) | Known::Siblings(_) => None,
     };
     let mut session = Session::default();
-    session.observe(KeyHash(0), version(2), false);
-    session.pass(KeyHash(0), shown(3));
-    assert_eq!(session.floor(KeyHash(0)), Some(&version(3)));
+    session.observe(KeyId(0), version(2), false);
+    session.pass(KeyId(0), shown(3));
+    assert_eq!(session.floor(KeyId(0)), Some(&version(3)));
     for number in 1..SESSION_KEYS_MAX as u64 {
-        session.pass(KeyHash(number), shown(1));
+        session.pass(KeyId(number), shown(1));
     }
-    let another = KeyHash(SESSION_KEYS_MAX as u64);
+    let another = KeyId(SESSION_KEYS_MAX as u64);
     assert!(session.may_ask_few(another));
     session.pass(another, shown(1));
     assert_eq!(session.floor(another), None);
@@ -350,14 +354,14 @@ fn scanned_versions_are_recorded_up_to_the_key_limit() {
         !session.may_ask_few(another),
         "an unrecorded key needs a quorum read"
     );
-    session.pass(KeyHash(0), shown(4));
-    assert_eq!(session.floor(KeyHash(0)), Some(&version(4)));
+    session.pass(KeyId(0), shown(4));
+    assert_eq!(session.floor(KeyId(0)), Some(&version(4)));
     assert_eq!(session.entries.len(), SESSION_KEYS_MAX);
 
     let mut session = Session::default();
-    session.pass(KeyHash(1), None);
+    session.pass(KeyId(1), None);
     assert!(
-        !session.may_ask_few(KeyHash(1)),
+        !session.may_ask_few(KeyId(1)),
         "one replica may still have a value"
     );
 }
@@ -366,31 +370,40 @@ fn scanned_versions_are_recorded_up_to_the_key_limit() {
 fn seen_versions_are_listed_by_token_range_also_after_import() {
     let mut session = Session::default();
     for (number, bucket) in [(1, 7), (2, 7), (3, 8), (4, 7), (5, 7)] {
-        session.observe(KeyHash(number), version(number), true);
-        session.place(KeyHash(number), bucket, &key(number));
+        session.observe(KeyId(number), version(number), true);
+        session.place(KeyId(number), hasher(bucket), &key(number));
     }
-    session.observe(KeyHash(3), Known::Siblings(Siblings::default()), true);
-    session.place(KeyHash(3), 7, &key(3));
+    session.observe(KeyId(3), Known::Siblings(Siblings::default()), true);
+    session.place(KeyId(3), hasher(7), &key(3));
     let token_range = (KeyHash(2), KeyHash(4));
-    let seen: Vec<_> = session.seen(7, token_range).collect();
+    let seen: Vec<_> = session
+        .seen(hasher(7), token_range)
+        .map(|seen| (seen.id, seen.key, seen.known))
+        .collect();
     let two = key(2);
     let four = key(4);
     let expected = [
-        (KeyHash(2), Some(&two), &version(2)),
-        (KeyHash(4), Some(&four), &version(4)),
+        (KeyId(2), Some(&two), &version(2)),
+        (KeyId(4), Some(&four), &version(4)),
     ];
     assert_eq!(seen, expected);
     let token = session.token(CLUSTER).expect("the token fits");
     let again = Session::from_token(Token::decode(&token).expect("just encoded"));
-    let seen: Vec<_> = again.seen(7, token_range).collect();
-    assert_eq!(seen, expected.map(|(hash, _, known)| (hash, None, known)));
+    let seen: Vec<_> = again
+        .seen(hasher(7), token_range)
+        .map(|seen| (seen.id, seen.key, seen.known))
+        .collect();
+    assert_eq!(
+        seen,
+        expected.map(|(key_id, _, known)| (key_id, None, known))
+    );
 }
 
 #[test]
 fn token_is_bounded_and_drops_only_the_oldest_settled_keys() {
     let mut session = Session::default();
     for number in 0..3_000 {
-        session.observe(KeyHash(number), version(number), true);
+        session.observe(KeyId(number), version(number), true);
     }
     let bytes = session.token(CLUSTER).expect("all keys can be evicted");
     assert!(bytes.len() <= TOKEN_BYTES_MAX);
@@ -401,16 +414,16 @@ fn token_is_bounded_and_drops_only_the_oldest_settled_keys() {
         token.entries.len()
     );
     let again = Session::from_token(token);
-    assert_eq!(again.floor(KeyHash(2_999)), Some(&version(2_999)));
-    assert_eq!(again.floor(KeyHash(0)), None);
-    assert_eq!(again.level(KeyHash(0), Level::One, 3), Level::Quorum);
+    assert_eq!(again.floor(KeyId(2_999)), Some(&version(2_999)));
+    assert_eq!(again.floor(KeyId(0)), None);
+    assert_eq!(again.level(KeyId(0), Level::One, 3), Level::Quorum);
 
     let mut session = Session::default();
     for number in 0..3_000 {
-        session.observe(KeyHash(number), version(number), false);
+        session.observe(KeyId(number), version(number), false);
     }
     assert_eq!(session.token(CLUSTER), Err(Vec::new()));
-    session.place(KeyHash(1), BUCKET, &key(1));
+    session.place(KeyId(1), hasher(BUCKET), &key(1));
     assert_eq!(session.token(CLUSTER), Err(vec![unsettled(1)]));
 }
 
@@ -429,7 +442,7 @@ fn keys_that_overflow_a_token_are_settled_in_distinct_batches() {
 #[test]
 fn full_token_can_be_exported_again_after_another_settled_key() {
     let mut session = Session::default();
-    let long = |number| KeyHash(u64::MAX - number);
+    let long = |number| KeyId(u64::MAX - number);
     let mut keys = 0;
     while session.token(CLUSTER).is_ok() {
         session.observe(long(keys), version(1), false);
@@ -442,14 +455,14 @@ fn full_token_can_be_exported_again_after_another_settled_key() {
             Ok(token) => break token,
             Err(_) => {
                 session.remove(long(short));
-                session.observe(KeyHash(short), version(1), false);
+                session.observe(KeyId(short), version(1), false);
                 short += 1;
             }
         }
     };
     let token = Token::decode(&token).expect("just encoded");
     let mut next = Session::from_token(token);
-    next.observe(KeyHash(7_000), version(1), true);
+    next.observe(KeyId(7_000), version(1), true);
     let again = next.token(CLUSTER).expect("the new key can be evicted");
     let again = Token::decode(&again).expect("just encoded");
     assert!(again.overflowed);

@@ -15,7 +15,7 @@ use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, hot_key};
 use crate::client::{Core, Now};
 use crate::{Attempt, ByNode, Effect, Effects, ErrorKind, Response};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::key_queue::{POLL_MS, Queue, Queued, TURN_MS_MAX};
 use annulet_protocol::message::{Answer, Operation};
@@ -51,7 +51,7 @@ const RESERVE: u64 = 16;
 pub struct HotKeys {
     /// Makes the client use backoff alone, for fault tests.
     pub is_disabled: bool,
-    keys: BTreeMap<KeyHash, HotKey>,
+    keys: BTreeMap<KeyId, HotKey>,
     avoided_until_ms: ByNode<u64>,
 }
 
@@ -119,19 +119,19 @@ impl QueueState {
 }
 
 impl HotKeys {
-    fn entry(&mut self, hash: KeyHash, now_ms: u64) -> &mut HotKey {
-        if self.keys.len() >= KEYS_MAX && !self.keys.contains_key(&hash) {
+    fn entry(&mut self, key_id: KeyId, now_ms: u64) -> &mut HotKey {
+        if self.keys.len() >= KEYS_MAX && !self.keys.contains_key(&key_id) {
             self.keys
                 .retain(|_, key| now_ms < key.hot_until_ms.max(key.ended_ms + UPDATE_MS));
             if self.keys.len() >= KEYS_MAX {
                 self.keys.pop_first();
             }
         }
-        self.keys.entry(hash).or_default()
+        self.keys.entry(key_id).or_default()
     }
 
-    fn mark_hot(&mut self, hash: KeyHash, now_ms: u64, far_ms: u64) {
-        let key = self.entry(hash, now_ms);
+    fn mark_hot(&mut self, key_id: KeyId, now_ms: u64, far_ms: u64) {
+        let key = self.entry(key_id, now_ms);
         if key.hot_until_ms <= now_ms {
             key.hot_since_ms = now_ms;
         }
@@ -144,8 +144,8 @@ impl HotKeys {
         self.avoided_until_ms.insert(node, now_ms + for_ms);
     }
 
-    fn turn_ms(&self, hash: KeyHash, far_ms: u64) -> u64 {
-        let took_ms = self.keys.get(&hash).map_or(0, |key| key.took_ms);
+    fn turn_ms(&self, key_id: KeyId, far_ms: u64) -> u64 {
+        let took_ms = self.keys.get(&key_id).map_or(0, |key| key.took_ms);
         (TURN_MS + (2 * took_ms).max(TURN_ROUND_TRIPS * far_ms)).min(TURN_MS_MAX.into())
     }
 }
@@ -174,7 +174,7 @@ impl StrongOperation {
     pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
         self.may_queue = !core.hot_keys.is_disabled;
         self.far_ms = core.far_round_trip_ms(&self.quorum, now);
-        let key = core.hot_keys.keys.get_mut(&self.ctx.hash);
+        let key = core.hot_keys.keys.get_mut(&self.ctx.key_id);
         let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
             return;
         };
@@ -197,7 +197,7 @@ impl StrongOperation {
     pub(super) fn queue_node(&self, core: &Core, now: Now) -> Option<NodeId> {
         let hot = &core.hot_keys;
         let now_ms = now.mono_ms;
-        let key = hot.keys.get(&self.ctx.hash);
+        let key = hot.keys.get(&self.ctx.key_id);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         // A read starts again with each turn, so on a slow link it would outlast them all.
         let has_turn = matches!(self.queue_state, QueueState::Holding(turn)
@@ -236,7 +236,7 @@ impl StrongOperation {
         self.replicas.restart([]);
         let queue = Queue {
             age_ms: (self.ctx.timeout_ms as u32).saturating_sub(self.ctx.budget_ms(now.mono_ms)),
-            turn_ms: core.hot_keys.turn_ms(self.ctx.hash, self.far_ms) as u32,
+            turn_ms: core.hot_keys.turn_ms(self.ctx.key_id, self.far_ms) as u32,
             ..self.queue_message(self.ctx.op)
         };
         // A silent node must leave time for a round without a turn.
@@ -269,7 +269,7 @@ impl StrongOperation {
             Ok(Answer::Queued(queued)) if queued.granted => self.hold(core, now, node, *queued),
             Ok(Answer::Queued(_)) => {
                 core.hot_keys
-                    .mark_hot(self.ctx.hash, now.mono_ms, self.far_ms);
+                    .mark_hot(self.ctx.key_id, now.mono_ms, self.far_ms);
                 self.record_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, node, true, effects);
             }
@@ -324,12 +324,12 @@ impl StrongOperation {
             Effect::Complete(result) => Some(result.as_ref().map(drop).map_err(|e| e.kind())),
             _ => None,
         });
-        let hash = self.ctx.hash;
+        let key_id = self.ctx.key_id;
         let now_ms = now.mono_ms;
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
-            core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
-            core.hot_keys.entry(hash, now_ms).has_unused_turn = false;
+            core.hot_keys.mark_hot(key_id, now_ms, self.far_ms);
+            core.hot_keys.entry(key_id, now_ms).has_unused_turn = false;
         }
         let (Some(result), QueueState::Holding(mut turn)) = (result, self.queue_state) else {
             return;
@@ -337,7 +337,7 @@ impl StrongOperation {
         if let Some(proposal) = self.proposal.as_ref().filter(|_| !self.accepted.is_empty()) {
             turn.ballot = proposal.next;
         }
-        let key = core.hot_keys.entry(hash, now_ms);
+        let key = core.hot_keys.entry(key_id, now_ms);
         key.ended_ms = now_ms;
         key.took_ms = now_ms.saturating_sub(turn.granted_ms);
         let has_slice = key.took_ms < turn.slice_ms && now_ms >= key.hot_since_ms + SLOW_START_MS;
@@ -364,7 +364,7 @@ impl StrongOperation {
             return;
         }
         self.queue_state = QueueState::Outside;
-        let key = core.hot_keys.keys.get_mut(&self.ctx.hash);
+        let key = core.hot_keys.keys.get_mut(&self.ctx.key_id);
         let own = self.ctx.op.sequence;
         if let Some((_, turn)) = key.and_then(|key| key.parked.take_if(|(by, _)| *by == own)) {
             self.release(turn, now, effects);
@@ -372,11 +372,11 @@ impl StrongOperation {
     }
 
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
-        let hash = self.ctx.hash;
+        let key_id = self.ctx.key_id;
         let now_ms = now.mono_ms;
         let timeout_ms = self.ctx.timeout_ms;
         if queued.rivals > 0 {
-            core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
+            core.hot_keys.mark_hot(key_id, now_ms, self.far_ms);
         }
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
@@ -393,7 +393,7 @@ impl StrongOperation {
             ticket: self.ctx.op,
             granted_ms: now_ms,
             slice_ms: slice_ms.min(SLICE_MS_MAX + TURN_ROUND_TRIPS * self.far_ms),
-            expires_ms: now_ms + core.hot_keys.turn_ms(hash, self.far_ms),
+            expires_ms: now_ms + core.hot_keys.turn_ms(key_id, self.far_ms),
             ballot: queued.ballot,
         });
     }

@@ -3,7 +3,7 @@
 //! A write that takes a new timestamp must not pass a later write of its own client. Writes are
 //! named by their sequence numbers.
 
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use foldhash::HashMap;
 use smallvec::SmallVec;
@@ -17,7 +17,7 @@ const UNSENT_MS_MAX: u64 = 2 * BUDGET_MS_MAX as u64;
 /// The keys that have unfinished writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnWrites {
-    keys: HashMap<KeyHash, Writes>,
+    keys: HashMap<KeyId, Writes>,
     /// The number of keys after the last sweep.
     kept: usize,
 }
@@ -46,7 +46,7 @@ pub(crate) enum Successor {
 
 impl OwnWrites {
     /// A write has got its timestamp.
-    pub(super) fn add(&mut self, key: KeyHash, sequence: u64, now_ms: u64) {
+    pub(super) fn add(&mut self, key: KeyId, sequence: u64, now_ms: u64) {
         if self.keys.len() >= SWEEP_KEYS_MIN.max(2 * self.kept) {
             self.keys.retain(|_, writes| now_ms <= writes.end_ms());
             self.kept = self.keys.len();
@@ -59,7 +59,7 @@ impl OwnWrites {
     }
 
     /// A write is about to be sent. Returns whether it needs a new timestamp to stay in order.
-    pub(crate) fn send(&mut self, key: KeyHash, sequence: u64, deadline_ms: u64) -> bool {
+    pub(crate) fn send(&mut self, key: KeyId, sequence: u64, deadline_ms: u64) -> bool {
         let Some(writes) = self.keys.get_mut(&key) else {
             return false;
         };
@@ -70,14 +70,14 @@ impl OwnWrites {
     }
 
     /// A write has taken a new timestamp, which is above those of the unsent ones.
-    pub(crate) fn pass(&mut self, key: KeyHash) {
+    pub(crate) fn pass(&mut self, key: KeyId) {
         if let Some(writes) = self.keys.get_mut(&key) {
             writes.passed = writes.unfinished.last().copied().unwrap_or(0);
         }
     }
 
     /// A write has its result, or will never be sent.
-    pub(crate) fn end(&mut self, key: KeyHash, sequence: u64, has_succeeded: bool) {
+    pub(crate) fn end(&mut self, key: KeyId, sequence: u64, has_succeeded: bool) {
         let Entry::Occupied(mut entry) = self.keys.entry(key) else {
             return;
         };
@@ -91,7 +91,7 @@ impl OwnWrites {
     }
 
     /// What has followed this unfinished write.
-    pub(crate) fn successor(&self, key: KeyHash, sequence: u64) -> Successor {
+    pub(crate) fn successor(&self, key: KeyId, sequence: u64) -> Successor {
         let Some(writes) = self.keys.get(&key) else {
             return Successor::Succeeded;
         };
@@ -121,17 +121,17 @@ mod tests {
     #[test]
     fn only_unfinished_writes_take_memory() {
         let mut own = OwnWrites::default();
-        own.add(KeyHash(0), 0, 0);
-        own.send(KeyHash(0), 0, u64::from(BUDGET_MS_MAX));
+        own.add(KeyId(0), 0, 0);
+        own.send(KeyId(0), 0, u64::from(BUDGET_MS_MAX));
         for number in 1..100_000 {
-            own.add(KeyHash(number), number, number);
-            own.send(KeyHash(number), number, number + 100);
+            own.add(KeyId(number), number, number);
+            own.send(KeyId(number), number, number + 100);
             // The others are cancelled.
             if number % 2 == 0 {
-                own.end(KeyHash(number), number, number % 4 == 0);
+                own.end(KeyId(number), number, number % 4 == 0);
             }
         }
         assert!(own.keys.len() <= SWEEP_KEYS_MIN);
-        assert_eq!(own.successor(KeyHash(0), 0), Successor::None);
+        assert_eq!(own.successor(KeyId(0), 0), Successor::None);
     }
 }

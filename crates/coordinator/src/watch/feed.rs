@@ -1,7 +1,7 @@
 //! The sequence of polls with which a client follows one node's change log of one bucket.
 
 use super::INTERVAL_MS;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::view::View;
 use annulet_protocol::watch::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices, WAIT_MS_MAX};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     /// The watched keys of which the node is a replica.
-    keys: BTreeSet<(KeyHash, Bytes)>,
+    keys: BTreeSet<(KeyId, Bytes)>,
     cursor: Option<Cursor>,
     /// The node's epoch in its last reply.
     epoch: u64,
@@ -38,8 +38,8 @@ struct OpenPoll {
 }
 
 impl Feed {
-    pub(super) fn add(&mut self, hash: KeyHash, key: &Bytes) {
-        self.keys.insert((hash, key.clone()));
+    pub(super) fn add(&mut self, key_id: KeyId, key: &Bytes) {
+        self.keys.insert((key_id, key.clone()));
         if self.open.as_ref().is_some_and(|open| open.is_listed) {
             self.interrupt();
             if let Some(open) = &mut self.open {
@@ -48,8 +48,8 @@ impl Feed {
         }
     }
 
-    pub(super) fn remove(&mut self, hash: KeyHash, key: &Bytes) {
-        self.keys.remove(&(hash, key.clone()));
+    pub(super) fn remove(&mut self, key_id: KeyId, key: &Bytes) {
+        self.keys.remove(&(key_id, key.clone()));
     }
 
     /// Cancels a waiting poll, because it asks for too little.
@@ -61,9 +61,9 @@ impl Feed {
         self.keys.iter().map(|(_, key)| key)
     }
 
-    pub(super) fn keys_at(&self, hash: KeyHash) -> impl Iterator<Item = &Bytes> {
-        let from = self.keys.range((hash, Bytes::new())..);
-        from.map_while(move |(other, key)| (*other == hash).then_some(key))
+    pub(super) fn keys_at(&self, key_id: KeyId) -> impl Iterator<Item = &Bytes> {
+        let from = self.keys.range((key_id, Bytes::new())..);
+        from.map_while(move |(other, key)| (*other == key_id).then_some(key))
     }
 
     /// Whether the node answered the last poll.
@@ -129,7 +129,7 @@ impl Feed {
             bucket,
             epoch: self.epoch.max(view.ordinal()),
             cursor: self.cursor,
-            keys: listed.map(|(hash, _)| *hash).collect(),
+            keys: listed.map(|(key_id, _)| *key_id).collect(),
             all: all || !is_listed,
             whole_log: true,
             wait_ms: if waits { wait_ms } else { 0 },

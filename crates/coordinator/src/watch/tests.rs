@@ -19,7 +19,7 @@ struct World {
     value_bytes: usize,
     error: Option<ErrorKind>,
     /// The id and the changes of each node's log.
-    logs: [(u64, Vec<KeyHash>); 7],
+    logs: [(u64, Vec<KeyId>); 7],
     /// The nodes that fail polls.
     failing: BTreeSet<u64>,
     /// They do so because they have too many watchers.
@@ -70,10 +70,10 @@ impl World {
     fn write(&mut self, number: u64, skipped: u64) {
         let key = key(number);
         let view = &self.watches.view;
-        let hash = view.hash(BUCKET, &key);
-        let replicas = ReplicaSet::of(view, &view.buckets[0], hash);
+        let key_id = view.key_id(BUCKET, &key);
+        let replicas = ReplicaSet::of(view, &view.buckets[0], view.hash(BUCKET, &key));
         for node in replicas.all().filter(|node| node.0 != skipped) {
-            self.logs[node.0 as usize].1.push(hash);
+            self.logs[node.0 as usize].1.push(key_id);
         }
         self.versions.insert(key.clone(), self.version(&key) + 1);
     }
@@ -142,7 +142,7 @@ impl World {
             let from = poll.cursor.filter(|cursor| cursor.log == *log);
             let since = from.map_or(&[][..], |cursor| &changes[cursor.next as usize..]);
             let partial = poll.all && since.len() > KEYS_MAX;
-            let is_wanted = |key: &KeyHash| (poll.all && !partial) || poll.keys.contains(key);
+            let is_wanted = |key: &KeyId| (poll.all && !partial) || poll.keys.contains(key);
             let notices = Notices {
                 node: id.node,
                 epoch: 1,
@@ -250,7 +250,7 @@ fn a_near_cache_gets_notices_if_the_nodes_of_its_bucket_are_few_enough() {
 #[test]
 fn a_notice_is_read_at_once_from_its_sender_and_once_more_later() {
     let mut world = World::new(2, 0);
-    world.logs[3].1.push(view(1).hash(BUCKET, &key(0)));
+    world.logs[3].1.push(view(1).key_id(BUCKET, &key(0)));
     world.pass(3 * TICK_MS);
     assert_eq!(
         (world.reads.len(), world.reads[0].1.notifier),

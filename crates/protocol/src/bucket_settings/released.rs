@@ -58,6 +58,7 @@ fn new_bucket(
             max_bytes: limit.map(|limit| limit.max_bytes),
             evict: limit.map(|limit| limit.evict),
             regions: regions.to_vec(),
+            ..BucketSettings::default()
         },
     }
 }

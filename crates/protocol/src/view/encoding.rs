@@ -2,14 +2,20 @@
 //!
 //! A bucket with home regions is encoded with all its settings in `homed_buckets`, and a moving one
 //! in `moving_bucket`, instead of in `buckets`. Stored views have this form, so it cannot change.
+//!
+//! From the level of key groups on, `groups` is present even if it is empty. A client of 0.7.0
+//! drops it from a view that it stores, and such a view would misplace keys.
 
 use super::{Members, Tip, View};
 use crate::bounded;
 use crate::bucket::Bucket;
+use crate::features::GROUPS;
+use crate::group::BucketGroups;
 use crate::ids::ClusterId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, REGIONS_MAX};
 use crate::placement::Table;
 use crate::size_limit::SizeLimit;
+use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 
@@ -33,7 +39,13 @@ struct Encoded<'a> {
     homed_buckets: Vec<HiddenBucket>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     moving_bucket: Option<HiddenBucket>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    groups: Option<Groups>,
 }
+
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct Groups(#[serde(deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>")] Vec<BucketGroups>);
 
 #[derive(Serialize, Deserialize)]
 struct HiddenBucket {
@@ -85,6 +97,8 @@ impl Serialize for View {
             tip,
             homed_buckets,
             moving_bucket,
+            groups: (self.feature_level() >= GROUPS)
+                .then(|| Groups(self.tip.features.groups.clone())),
         };
         encoded.serialize(serializer)
     }
@@ -104,6 +118,11 @@ impl<'de> Deserialize<'de> for View {
             buckets: encoded.buckets.into_iter().map(Cow::into_owned).collect(),
             tip: encoded.tip,
         };
+        match encoded.groups {
+            Some(Groups(groups)) => view.tip.features.groups = groups,
+            None if view.feature_level() < GROUPS => {}
+            None => return Err(D::Error::custom("an older version has stored this view")),
+        }
         let listed = view.buckets.len();
         for hidden in encoded
             .homed_buckets

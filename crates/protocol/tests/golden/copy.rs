@@ -15,6 +15,7 @@ fn request(asked: StreamRange) -> Request {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations: vec![Operation::StreamRange(asked)],
     }
 }

@@ -77,6 +77,7 @@ fn scan(after: &'static str) -> Operation {
         bytes_max: 65_536,
         value_bytes_max: 4_096,
         prefix: "".into(),
+        reverse: false,
     })
 }
 
@@ -710,7 +711,8 @@ proptest! {
         let operations: Vec<_> = request.operations.iter().collect();
         let cluster = request.cluster;
         let operations = &operations[..];
-        let same = RequestOf { cluster, epoch, budget_ms, operations, bulk: false, to };
+        let same = RequestOf { cluster, epoch, budget_ms, operations, bulk: false, to,
+            groups: request.groups };
         prop_assert_eq!(&bytes, &encode(&same));
         prop_assert_eq!(any_request(&bytes), Ok(request));
     }

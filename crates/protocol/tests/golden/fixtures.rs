@@ -41,6 +41,7 @@ pub(super) fn request(operations: Vec<Operation>) -> Request {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations,
     }
 }

@@ -7,6 +7,7 @@ mod copy;
 mod data;
 mod epochs;
 mod fixtures;
+mod groups;
 mod many;
 mod members;
 mod recovery;

@@ -24,6 +24,7 @@ fn request(keys: &[&str], times: usize) -> Request {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations: vec![Operation::ReadMany(many); times],
     }
 }

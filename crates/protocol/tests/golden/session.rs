@@ -1,7 +1,7 @@
 //! Pinned encodings of session tokens, which pass between processes of different versions.
 
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
@@ -29,9 +29,10 @@ fn siblings() -> Siblings {
     record
 }
 
-fn seen(hash: u64, known: Known) -> Seen {
+fn seen(key_id: u64, known: Known) -> Seen {
     Seen {
-        hash: KeyHash(hash),
+        id: KeyId(key_id),
+        group: None,
         bucket: None,
         known,
     }

@@ -156,6 +156,7 @@ fn siblings_request_encoding_is_stable() {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations: vec![
             Operation::AssignDot(assign),
             Operation::AssignDot(kept),

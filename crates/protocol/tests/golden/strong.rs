@@ -54,6 +54,7 @@ fn check_request(operation: Operation, golden: &str) {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations: vec![operation],
     };
     let bytes = encode(&request);

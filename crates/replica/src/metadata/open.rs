@@ -209,6 +209,7 @@ fn read_records(
         entries_max: PAGE,
         bytes_max: PAGE_BYTES,
         is_short: false,
+        group: None,
     };
     loop {
         let slice = store.range(Family::Notes, &span)?;

@@ -207,6 +207,11 @@ impl Drain {
             round.read_bytes += key.len() + entry.len();
             self.add_record(view, own, &key, entry, &mut round);
         }
+        if let Some((hash, bucket, _)) = parse_storage_key(&scan.after)
+            && view.groups(bucket).is_some()
+        {
+            round.compare_by_key(bucket, hash);
+        }
         match reached {
             Some(after) => {
                 let scan = RangeScan {
@@ -402,6 +407,14 @@ impl Round {
         }
         self.is_confirming |= entry.covered.is_some();
         self.entries.push(entry);
+    }
+
+    /// Leaves the rest of a key group out of the pages, because a replica would read its start.
+    fn compare_by_key(&mut self, bucket: u32, hash: KeyHash) {
+        for entry in self.entries.iter_mut().filter(|one| one.bucket == bucket) {
+            entry.covered.take_if(|covered| covered.hash == hash);
+        }
+        self.is_confirming = self.entries.iter().any(|entry| entry.covered.is_some());
     }
 
     /// The size of its records as they were read, without separate values.

@@ -13,6 +13,7 @@
 //! - this file: the pauses between cycles, and the scans in them
 //! - `cycle`: one comparison of all ranges; `full`: a repair that an operator requested
 //! - `pass`: one pass over a group of ranges; `pull`: finds the differences from one replica
+//! - `groups`: narrows a difference down within a large key group
 //! - `outcome`: the marks that follow from a pass; `lag`: the state of each peer
 //! - `holders`: asks other members for their hints and undrained records before a range is closed
 //! - `idle`: skips the buckets in which nothing has changed
@@ -21,6 +22,7 @@
 mod cycle;
 mod forwarded;
 mod full;
+mod groups;
 mod holders;
 mod idle;
 mod lag;

@@ -14,7 +14,9 @@
 //! - this file: the summaries of all ranges; `summary`, `leaves`: that of one range
 //! - `depth`: the number of leaves for a range's size; `scan`: builds a summary from the records
 //! - `journal`: makes them survive a crash; `layout`: their storage format
+//! - `blocks`: divides the large key groups, each of which lies within one leaf
 
+mod blocks;
 mod depth;
 mod journal;
 mod layout;
@@ -30,6 +32,9 @@ use crate::storage::{Batch, Span, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use annulet_protocol::view::View;
+use blocks::Blocks;
+pub use blocks::Division;
+pub(crate) use blocks::{DIVISIONS_MAX, GroupId, range_of};
 use bytes::Bytes;
 pub use depth::Sizing;
 use journal::Journal;
@@ -103,7 +108,7 @@ impl<'a> Difference<'a> {
 }
 
 /// The fingerprints of a node's ranges. Only the threads that write to the store change them,
-/// except through [`Fingerprints::record_corrupt`].
+/// except through [`Fingerprints::record_corrupt`] and by asking for the blocks of a group.
 #[derive(Debug, Default)]
 pub struct Fingerprints(Mutex<Inner>);
 
@@ -116,6 +121,8 @@ struct Inner {
     scans: BTreeMap<RangeId, (Bytes, Summary)>,
     /// The scans in progress that may have read a record before it became corrupt.
     outdated: BTreeSet<RangeId>,
+    /// Only of the ranges in `ranges`.
+    blocks: Blocks,
     journal: Journal,
     sizing: Sizing,
     /// The ranges that had too few or too many leaves when they were last loaded or stored.
@@ -178,6 +185,7 @@ impl Inner {
     fn remove(&mut self, range: RangeId, batch: &mut Batch) {
         self.journal.delete(range, batch);
         self.ranges.remove(&range);
+        self.blocks.remove_range(range, self.partitions);
         self.scans.remove(&range);
         self.residents.remove(range);
         self.count_change(range.bucket);
@@ -219,6 +227,10 @@ impl Inner {
                 summary.apply(&difference.delta, self.partitions);
             }
             self.apply(&difference.delta, true);
+            let Difference { key, entry, .. } = *difference;
+            let block_bytes = self.sizing.block_bytes();
+            self.blocks
+                .apply(key, entry, &difference.delta, block_bytes);
         } else if scan.is_some() || self.ranges.contains_key(&range) {
             self.remove(range, batch);
         } else {
@@ -281,9 +293,10 @@ impl Fingerprints {
         let Some((hash, bucket, _)) = parse_storage_key(key) else {
             return;
         };
-        let mut inner = self.lock();
-        let range = RangeId::from((bucket, hash.partition(inner.partitions.max(1))));
+        let inner = &mut *self.lock();
+        let range = range_of((bucket, hash), inner.partitions);
         if inner.ranges.remove(&range).is_some() {
+            inner.blocks.remove_range(range, inner.partitions);
             inner.journal.invalid.insert(range);
             inner.count_change(bucket);
         }
@@ -338,7 +351,8 @@ impl Fingerprints {
         self.lock().ranges.values().map(cost).sum()
     }
 
-    /// The ranges whose summaries are not true of these records, which must be all in the store.
+    /// The ranges whose summaries or blocks are not true of these records, which must be all in
+    /// the store.
     pub fn mismatches(&self, records: &[(Bytes, Bytes)]) -> Vec<RangeId> {
         let inner = self.lock();
         let partitions = inner.partitions.max(1);
@@ -353,7 +367,10 @@ impl Fingerprints {
             }
         }
         scanned.retain(|range, summary| !inner.ranges[range].agrees_with(summary));
-        scanned.into_keys().collect()
+        let groups = inner.blocks.mismatches(records).into_iter();
+        let mut wrong: BTreeSet<_> = groups.map(|group| range_of(group, partitions)).collect();
+        wrong.extend(scanned.into_keys());
+        wrong.into_iter().collect()
     }
 
     /// The totals of a range. `None`: it has to be scanned first.

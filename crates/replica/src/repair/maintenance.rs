@@ -5,7 +5,7 @@
 
 use super::backlog::Backlog;
 use super::digest::Digest;
-use super::fingerprints::{Fingerprints, Previous, Replaced};
+use super::fingerprints::{Division, Fingerprints, Previous, Replaced, range_of};
 use super::marks::{LocalRangeState, Marks, RangeMarks};
 use crate::fair::{Flow, Priority, Size};
 use crate::rules::{Replica, RequestContext, Rescued, Task, load_siblings};
@@ -56,6 +56,9 @@ pub enum Maintenance {
     Tidy,
     /// Do one step of a [checkpoint](Fingerprints::checkpoint) of the fingerprints.
     Checkpoint,
+    /// Read parts of large key groups to divide them into blocks. A step drops those that it has no
+    /// time for, and the fingerprints list them again.
+    Divide(Vec<Division>),
 }
 
 /// New marks for one range.
@@ -162,7 +165,7 @@ impl Maintenance {
     /// Whether its steps may read records.
     pub fn reads_records(&self) -> bool {
         match self {
-            Self::Scan { .. } => true,
+            Self::Scan { .. } | Self::Divide(_) => true,
             Self::Mark { changes, .. } => changes.iter().any(|change| change.discard.is_some()),
             Self::Tidy | Self::Checkpoint => false,
         }
@@ -303,6 +306,7 @@ impl Replica {
                 step.mark(changes, after)?;
             }
             Maintenance::Tidy => step.tidy(),
+            Maintenance::Divide(divisions) => step.divide(&divisions)?,
             Maintenance::Checkpoint => {
                 fingerprints.checkpoint(ROUTINE_STEP.bytes, &mut step.done.batch)
             }
@@ -398,6 +402,34 @@ impl<S: Store> Step<'_, S> {
         }
         let rest = (!ranges.is_empty()).then_some(Maintenance::Scan { partitions, ranges });
         self.done.progress.rest = rest;
+        Ok(())
+    }
+
+    fn divide(&mut self, divisions: &[Division]) -> Result<(), StoreError> {
+        for division in divisions {
+            // A split that stops short ends a block where the other replicas do not.
+            let most = match division.last {
+                Some(_) => ROUTINE_STEP,
+                None => Size::new(self.left.max(1), self.page_bytes.max(1)),
+            };
+            let span = division.span(most.records, most.bytes);
+            let page = self.store.range(Family::Records, &span);
+            self.fingerprints.divide(division, page.as_ref().ok());
+            let range = range_of(division.group, self.partitions());
+            let progress = &mut self.done.progress;
+            match page {
+                Ok(page) => {
+                    self.left = self.left.saturating_sub(page.entries.len() + SEEK);
+                    progress.scanned += page.entries.len() as u64;
+                    progress.bytes += page.bytes();
+                }
+                Err(failed @ StoreError::Failed(_)) => return Err(failed),
+                Err(error) => progress.unreadable.push((range, error)),
+            }
+            if self.left == 0 || progress.bytes >= self.page_bytes {
+                break;
+            }
+        }
         Ok(())
     }
 

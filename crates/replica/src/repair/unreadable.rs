@@ -4,10 +4,13 @@
 //! only its own records, and not those of other buckets at the same positions of the ring.
 
 use crate::rebalance::ownership::OwnershipChange;
-use crate::storage::{Family, Slice, Span, Store, StoreError};
+use crate::storage::{Direction, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use bytes::Bytes;
 use std::mem::discriminant;
+
+/// The most bytes of a key that are searched for the end of a gap within a key group.
+const SEARCHED_BYTES_MAX: usize = 256;
 
 /// The next part of a token range.
 pub(crate) struct Part {
@@ -77,6 +80,10 @@ pub(crate) fn read_on(
                 let end = token_range.until.0.saturating_add(1);
                 let gap_end = KeyHash(gap_end(store, *bucket, from.0, end, &why));
                 let rest = (gap_end.0 < end).then(|| storage_key(gap_end, *bucket, &[]));
+                let last = (*bucket, KeyHash(gap_end.0.saturating_sub(1).max(from.0)));
+                let resumed = position.is_some_and(|(_, first)| first == *bucket);
+                let after = if resumed { &after[..] } else { &[] };
+                let rest = gap_end_in_group(store, last, after, &why).or(rest);
                 let at = (from, gap_end);
                 (rest.or_else(next_bucket), Some(Gap { at, why }))
             }
@@ -114,8 +121,7 @@ fn is_unreadable(error: &StoreError) -> bool {
 fn gap_end(store: &impl Store, bucket: u32, at: u64, end: u64, why: &StoreError) -> u64 {
     let is_over = |at: u64| {
         let span = Span::token_range(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
-        let error = store.range(Family::Records, &span).err();
-        error.is_none_or(|error| discriminant(&error) != discriminant(why))
+        !fails_with(store, &span, why)
     };
     // Each step is an eighth longer than the last, so readable data between two gaps is skipped
     // only if it is shorter than an eighth of the first gap. The first step is not minimal, because
@@ -137,6 +143,50 @@ fn gap_end(store: &impl Store, bucket: u32, at: u64, end: u64, why: &StoreError)
         }
     }
     next
+}
+
+/// Finds the storage key with which a gap ends, if it ends within the key group at a position.
+/// Otherwise one corrupt block would hide the rest of its group. It searches one byte at a time,
+/// and may skip readable records between two gaps.
+fn gap_end_in_group(
+    store: &impl Store,
+    group: (u32, KeyHash),
+    after: &[u8],
+    why: &StoreError,
+) -> Option<Bytes> {
+    let (bucket, position) = group;
+    let first = Span::token_range(position, position, 1, 1).in_bucket(bucket);
+    let last = Span {
+        group: Some(Direction::Descending),
+        ..first.clone().after(after)
+    };
+    store.range(Family::Records, &last).ok()?.entries.first()?;
+    let is_in_gap = |prefix: &[u8], byte: u8| {
+        let from = Bytes::from([prefix, &[byte]].concat());
+        from[..] <= *after
+            || fails_with(
+                store,
+                &Span {
+                    from,
+                    ..first.clone()
+                },
+                why,
+            )
+    };
+    let bytes: Vec<_> = (1..=u8::MAX).collect();
+    let mut end = storage_key(position, bucket, &[]).to_vec();
+    for _ in 0..SEARCHED_BYTES_MAX {
+        if !is_in_gap(&end, 0) {
+            return (end[..] > *after).then(|| end.into());
+        }
+        end.push(bytes.partition_point(|byte| is_in_gap(&end, *byte)) as u8);
+    }
+    None
+}
+
+fn fails_with(store: &impl Store, span: &Span, why: &StoreError) -> bool {
+    let error = store.range(Family::Records, span).err();
+    error.is_some_and(|error| discriminant(&error) == discriminant(why))
 }
 
 #[cfg(test)]
@@ -185,6 +235,34 @@ mod tests {
             let (read, _) = read_all(&Torn::new(&store, &corrupt));
             let well = keys.iter().filter(|key| !corrupt.contains(key));
             assert!(read.iter().eq(well), "{between} between two of 20");
+        }
+    }
+
+    #[test]
+    fn corruption_in_a_key_group_hides_no_other_record_of_it() {
+        let key = |place: u64, number: u32| {
+            let name = format!("room/{:05}", number * 7);
+            storage_key(KeyHash(place << 50), 1, name.as_bytes())
+        };
+        let keys: Vec<_> = (0..900)
+            .map(|at| key(1 + u64::from(at / 300), at))
+            .collect();
+        let store = MemoryStore::default();
+        let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), Bytes::new());
+        store.write(keys.iter().map(put).collect()).unwrap();
+        for corrupt in [
+            0..1,
+            130..150,
+            280..300,
+            290..310,
+            300..320,
+            598..599,
+            880..900,
+        ] {
+            let (read, gaps) = read_all(&Torn::new(&store, &keys[corrupt.clone()]));
+            let intact = [&keys[..corrupt.start], &keys[corrupt.end..]].concat();
+            assert!(read == intact, "{} around {corrupt:?}", read.len());
+            assert_eq!(gaps.len(), 1);
         }
     }
 

@@ -20,7 +20,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::rebalance::CopiedEntry;
-use annulet_protocol::repair::{Confirm, Confirmed};
+use annulet_protocol::repair::{BlockFingerprints, Blocks, Confirm, Confirmed};
 use annulet_protocol::repair::{FORMERS_MAX, FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States, Versions};
@@ -49,6 +49,7 @@ impl Replica {
                     self.states(store, context, epoch, fingerprints, ranges)
                 }
                 RepairQuestion::Parts(parts) => self.parts(context, epoch, fingerprints, parts),
+                RepairQuestion::Blocks(asked) => self.blocks(context, epoch, fingerprints, asked),
                 RepairQuestion::List(list) => self.list(store, context, epoch, list),
                 RepairQuestion::Confirm(asked) => self
                     .confirm(store, context, epoch, asked, &mut touched)
@@ -167,6 +168,22 @@ impl Replica {
         Ok(RepairAnswer::Fingerprints(Box::new(parts)))
     }
 
+    fn blocks(
+        &self,
+        context: RequestContext<'_>,
+        epoch: u64,
+        fingerprints: &Fingerprints,
+        asked: &Blocks,
+    ) -> Result<RepairAnswer, Refusal> {
+        let group @ (bucket, position) = (asked.bucket, asked.position);
+        self.place_range(context, epoch, bucket, (position, position))?;
+        if context.view.groups(bucket).is_some() {
+            fingerprints.want_blocks(group);
+        }
+        let fingerprints = fingerprints.of_blocks(group, &asked.after, &asked.ends);
+        Ok(RepairAnswer::Blocks(BlockFingerprints { fingerprints }))
+    }
+
     fn list(
         &self,
         store: &impl Store,
@@ -178,12 +195,8 @@ impl Replica {
         let partitions = context.view.table.partitions;
         let limits = (KEYS_MAX, PAGE_BYTES_MAX as usize);
         let span = listing(partitions, asked.bucket, (asked.from, asked.until), limits);
-        let mut span = span.after(&asked.after);
+        let span = span.after(&asked.after).through(&asked.last);
         let last = Some(asked.last.clone()).filter(|last| !last.is_empty());
-        if let Some(last) = &last {
-            let end = Bytes::from([last, &[0][..]].concat());
-            span.until = Some(span.until.map_or(end.clone(), |until| until.min(end)));
-        }
         let page = store.range(Family::Records, &span).map_err(refusal)?;
         let read_bytes = u32::try_from(page.bytes()).unwrap_or(u32::MAX);
         let cut = page.entries.last().filter(|_| page.cut);

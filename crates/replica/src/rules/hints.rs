@@ -177,8 +177,13 @@ impl Replica {
             return Err(refusal);
         }
         let fresher = |known: &Record| hint.record.head.freshness(&known.head) == Ordering::Greater;
-        let over_quota =
-            super::quota::refuse_record(context, hint.bucket, hint.source, &hint.record, None);
+        let over_quota = super::quota::refuse_record(
+            context,
+            (hint.bucket, None),
+            hint.source,
+            &hint.record,
+            None,
+        );
         if let Some(refusal) = over_quota.filter(|_| known.is_none_or(fresher)) {
             return Err(refusal);
         }

@@ -103,7 +103,8 @@ impl Replica {
                 let refused = self.refuse_client_write(context, write.source, &write.record, known);
                 let stored = current.as_ref();
                 let over_quota = || {
-                    quota::refuse_record(context, write.bucket, write.source, &write.record, stored)
+                    let at = (write.bucket, Some(&write.key[..]));
+                    quota::refuse_record(context, at, write.source, &write.record, stored)
                 };
                 if let Some(refusal) = refused.or_else(over_quota) {
                     return Answer::Refused(refusal);

@@ -1,13 +1,13 @@
-//! Paged scans of a token range.
+//! Paged scans of a token range or a group.
 
 use super::{
     KeyLocation, ReadAnswers, Replica, RequestContext, decode_stored, fetch_value, refusal,
     siblings, strong,
 };
 use crate::storage::layout::{Stored, StoredValue};
-use crate::storage::{Family, Slice, Span, Store, StoreError};
+use crate::storage::{Direction, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
-use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::hash::{parse_storage_key, storage_key};
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::scan::{Page, PageEntry, Scan};
@@ -18,6 +18,15 @@ use bytes::Bytes;
 const EXAMINED_MAX: usize = 4_096;
 /// Entries read from the store at a time.
 const STEP: usize = 256;
+
+/// The work of scans.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScanCounts {
+    /// The records that were read, including deleted keys and those without the prefix.
+    pub examined: u64,
+    /// Those of them that a page lists as having a value.
+    pub returned: u64,
+}
 
 impl Replica {
     /// Reads one page of a range that lies within one of this node's partitions.
@@ -32,6 +41,7 @@ impl Replica {
         epoch: u64,
         scan: &Scan,
         read: &mut ReadAnswers,
+        counts: &mut ScanCounts,
     ) -> Result<Page, Refusal> {
         let asked = (epoch, &[Mode::Lww, Mode::Siblings, Mode::Strong][..]);
         let bucket = self.bucket(context, asked, scan.bucket, scan.from)?;
@@ -41,11 +51,19 @@ impl Replica {
         }
         let place = self.stand(context, KeyLocation::new(bucket, scan.from))?;
         let floor = self.readable(place)?.range_state.floor();
-        let page = Reading::new(scan, bucket.mode).read(store, &mut read.corrupt);
+        let mut reading = Reading::new(scan, bucket.mode);
+        reading.read(store, &mut read.corrupt).map_err(refusal)?;
         let page = Page {
             floor,
-            ..page.map_err(refusal)?
+            ..reading.page
         };
+        let live = page
+            .entries
+            .iter()
+            .filter(|one| one.head.is_live(context.now_ms));
+        let present = page.keys.iter().filter(|key| key.absent.is_none());
+        counts.returned += (live.count() + present.count()) as u64;
+        counts.examined += reading.examined as u64;
         let synced = bucket.durability == Durability::Group || bucket.mode == Mode::Strong;
         if synced && !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
             let keys = page.entries.iter().map(|entry| &entry.key);
@@ -82,17 +100,14 @@ impl<'a> Reading<'a> {
         }
     }
 
-    fn read(mut self, store: &impl Store, corrupt: &mut Vec<Bytes>) -> Result<Page, StoreError> {
-        let Scan { from, until, .. } = self.scan;
+    fn read(&mut self, store: &impl Store, corrupt: &mut Vec<Bytes>) -> Result<(), StoreError> {
         let mut after = self.scan.after.clone();
         loop {
-            let span = Span::token_range(*from, *until, STEP, PAGE_BYTES_MAX as usize);
-            let span = span.in_bucket(self.scan.bucket).after(&after);
-            let Slice { entries, cut } = store.range(Family::Records, &span)?;
+            let Slice { entries, cut } = store.range(Family::Records, &self.span(&after))?;
             for (key, entry) in entries {
                 if self.is_full() {
                     self.page.reached = Some(after);
-                    return Ok(self.page);
+                    return Ok(());
                 }
                 self.examined += 1;
                 after = key.clone();
@@ -104,8 +119,31 @@ impl<'a> Reading<'a> {
                 }
             }
             if !cut {
-                return Ok(self.page);
+                return Ok(());
             }
+        }
+    }
+
+    /// The records to read next. At a single position, those with the prefix are adjacent.
+    fn span(&self, after: &Bytes) -> Span {
+        let scan = self.scan;
+        let bytes_max = PAGE_BYTES_MAX as usize;
+        if scan.from != scan.until {
+            let span = Span::token_range(scan.from, scan.until, STEP, bytes_max);
+            return span.in_bucket(scan.bucket).after(after);
+        }
+        // One record more than the page holds shows whether the group continues.
+        let entries_max = STEP.min(scan.entries_max as usize + 1);
+        let prefix = storage_key(scan.from, scan.bucket, &scan.prefix);
+        let span = Span::prefix(&prefix, entries_max, bytes_max).in_bucket(scan.bucket);
+        let (span, direction) = match scan.reverse {
+            false => (span.after(after), Direction::Ascending),
+            true if after.is_empty() => (span, Direction::Descending),
+            true => (span.before(after.clone()), Direction::Descending),
+        };
+        Span {
+            group: Some(direction),
+            ..span
         }
     }
 

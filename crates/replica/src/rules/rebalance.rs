@@ -276,7 +276,9 @@ impl Replica {
 /// The position and bucket number of a storage key that another node sent.
 pub(super) fn check_key(view: &View, key: &[u8]) -> Result<(KeyHash, u32), Refusal> {
     let parsed = parse_storage_key(key).filter(|(hash, number, name)| {
-        view.hash(*number, name) == *hash && (1..=KEY_BYTES_MAX).contains(&name.len())
+        // Only a bucket's settings give the positions of its keys.
+        let is_placed = view.bucket(*number).is_none() || view.hash(*number, name) == *hash;
+        is_placed && (1..=KEY_BYTES_MAX).contains(&name.len())
     });
     let why = "the storage key is invalid or does not match its hash";
     let parsed = parsed.ok_or_else(|| Refusal::new(RefusalKind::BadChecksum, why));

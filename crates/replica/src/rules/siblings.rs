@@ -382,9 +382,10 @@ impl Replica {
                 refusal
             }
         })?;
+        let own_key = assign.replicas.is_empty().then_some(&assign.key[..]);
         let grown = super::quota::refuse_growth(
             context,
-            assign.bucket,
+            (assign.bucket, own_key),
             before,
             record.value_bytes() as u64,
         );

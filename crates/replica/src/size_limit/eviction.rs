@@ -7,16 +7,20 @@
 //! Every replica evicts its part of the excess, so there is no evictor to elect or to replace.
 //! Clients read at some replicas only, so an evictor first asks the others when its candidates were
 //! last read. A round therefore takes two steps: one samples and asks, and the next evicts.
+//!
+//! Adjacent keys of a plain bucket are a random sample. Those of a group are often of one age, so a
+//! grouped bucket takes the largest samples, and compares them with the ages in the whole share.
 
 use super::expiry::KEPT_MS;
+use super::groups::read_positions;
 use super::recency::{AHEAD_MS_MAX, KEYS_MAX, Recency};
-use super::residents::Resident;
+use super::residents::{RECORDS_PER_VALUE, Resident};
 use super::{PAGE, SEEK, Share, Usage, scale};
 use crate::repair::anti_entropy::Local;
 use crate::rules::{RequestContext, Task};
 use crate::storage::{Family, Store};
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Operation, Source, Write};
 use annulet_protocol::record::{Expiry, Head, Record};
@@ -38,9 +42,11 @@ const VICTIMS_MAX: usize = SAMPLE_MAX / 4;
 const ROUND_DIVISOR: u64 = 16;
 /// The most records that one step reads.
 const SCANNED_MAX: usize = 32_768;
+/// About this many ages stand for the share of a grouped bucket.
+const AGES: u64 = 1_024;
 
-/// The state of eviction in a node's share of one bucket.
-#[derive(Debug)]
+/// The state of eviction in a node's share of one bucket, or in one group.
+#[derive(Debug, Default)]
 pub struct Evictor {
     share: Share,
     sample: Vec<Candidate>,
@@ -54,6 +60,19 @@ pub struct Evictor {
     searched: BTreeMap<RangeId, u64>,
     /// The search in progress.
     search: Share,
+    /// In a grouped bucket, the ages of evenly spaced values from the last pass over the share.
+    ages: VecDeque<u64>,
+    group: Option<OneGroup>,
+}
+
+/// The group that an evictor is restricted to.
+#[derive(Debug)]
+struct OneGroup {
+    position: KeyHash,
+    /// The records that this pass has read.
+    records: u64,
+    /// It has so many headers that the index of its whole range is cheaper than a scan.
+    uses_index: bool,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +81,7 @@ enum Round {
     Sampling,
     Asking,
     /// The times of the last reads at the other replicas.
-    Answered(BTreeMap<KeyHash, u64>),
+    Answered(BTreeMap<KeyId, u64>),
 }
 
 /// The result of one step.
@@ -70,7 +89,7 @@ enum Round {
 pub struct Evictions {
     /// The keys to ask each other replica about. If there are any, eviction waits for
     /// [`Evictor::handle_reads`].
-    pub questions: BTreeMap<NodeId, Vec<KeyHash>>,
+    pub questions: BTreeMap<NodeId, Vec<KeyId>>,
     /// The writes for each replica, including this node. Anti-entropy makes up for lost ones.
     pub writes: BTreeMap<NodeId, Vec<Operation>>,
     /// Tasks that drop expired values on this node only. Another replica may have a renewal.
@@ -85,6 +104,7 @@ pub struct Evictions {
 struct Candidate {
     key: Bytes,
     hash: KeyHash,
+    id: KeyId,
     resident: Resident,
     /// The time of the last read, write or renewal. `None`: the value has expired.
     used_ms: Option<u64>,
@@ -100,13 +120,25 @@ impl Evictor {
         share.ranges.rotate_left(start.unwrap_or(0) as usize);
         Self {
             share,
-            sample: Vec::new(),
-            passed: 0,
-            victims: VecDeque::new(),
-            round: Round::default(),
-            searched: BTreeMap::new(),
-            search: Share::default(),
+            ..Self::default()
         }
+    }
+
+    /// Evicts only from the group at this position of a range.
+    pub fn of_group(range: RangeId, position: KeyHash) -> Self {
+        let mut evictor = Self::default();
+        evictor.share.ranges.push_back(range);
+        evictor.group = Some(OneGroup {
+            position,
+            records: 0,
+            uses_index: false,
+        });
+        evictor
+    }
+
+    /// Whether it awaits no answers, and has none to use.
+    pub fn is_idle(&self) -> bool {
+        matches!(self.round, Round::Sampling)
     }
 
     /// The ranges that it evicts from.
@@ -131,7 +163,7 @@ impl Evictor {
         };
         let copies = ReplicaSet::of(view, bucket, KeyHash(0)).count().max(1);
         let mut bytes = usage.bytes;
-        if bytes > usage.limit_bytes {
+        if bytes > usage.limit_bytes && self.group.is_none() {
             if self.evict_oversized(local, bucket, usage, &mut done) {
                 return done;
             }
@@ -140,8 +172,10 @@ impl Evictor {
         let excess = bytes.saturating_sub(usage.limit_bytes);
         let part = excess.div_ceil(copies as u64);
         let wanted = part.min(bytes.div_ceil(ROUND_DIVISOR));
+        let is_grouped = view.groups(bucket.number).is_some();
         if wanted > 0 && matches!(self.round, Round::Sampling) {
-            done.is_cut = !self.take_sample(local, recency, wanted);
+            let least = if is_grouped { SAMPLE_MAX } else { SAMPLE };
+            done.is_cut = !self.take_sample(local, recency, wanted, least);
             if !done.is_cut {
                 done.questions = self.questions(local, bucket);
                 self.round = if done.questions.is_empty() {
@@ -154,17 +188,21 @@ impl Evictor {
         if let Round::Answered(reads) = &mut self.round {
             let reads = std::mem::take(reads);
             self.round = Round::Sampling;
-            self.choose_victims(&reads, usage);
+            let has_sample = !self.sample.is_empty();
+            self.choose_victims(&reads, usage, is_grouped.then_some(local.context.now_ms));
+            // The older values are elsewhere in the share.
+            let is_passed_over = has_sample && self.victims.is_empty();
             self.evict(local, recency, bucket, wanted, &mut done);
+            done.is_cut |= is_passed_over && wanted > 0;
         }
         done
     }
 
     /// Takes the reads that the other replicas have reported. A silent replica has none.
-    pub fn handle_reads(&mut self, reads: impl IntoIterator<Item = (KeyHash, u64)>) {
+    pub fn handle_reads(&mut self, reads: impl IntoIterator<Item = (KeyId, u64)>) {
         let mut latest = BTreeMap::new();
-        for (hash, read_ms) in reads {
-            let known = latest.entry(hash).or_insert(read_ms);
+        for (id, read_ms) in reads {
+            let known = latest.entry(id).or_insert(read_ms);
             *known = read_ms.max(*known);
         }
         self.round = Round::Answered(latest);
@@ -238,12 +276,13 @@ impl Evictor {
     }
 
     /// Extends the sample until its oldest quarter and the earlier victims are enough for a round.
-    /// Returns `false` if that takes another step.
+    /// It has at least `least` values. Returns `false` if that takes another step.
     fn take_sample(
         &mut self,
         local: &Local<'_, impl Store>,
         recency: &Recency,
         wanted: u64,
+        least: usize,
     ) -> bool {
         let left: u64 = self.victims.iter().map(Candidate::bytes).sum();
         if left >= wanted || self.victims.len() >= VICTIMS_MAX {
@@ -253,7 +292,7 @@ impl Evictor {
         let mut read = 0;
         while self.passed < self.share.ranges.len()
             && self.sample.len() < SAMPLE_MAX
-            && (self.sample.len() < SAMPLE || left + bytes / 4 < wanted)
+            && (self.sample.len() < least || left + bytes / 4 < wanted)
         {
             if read >= SCANNED_MAX {
                 return false;
@@ -261,7 +300,9 @@ impl Evictor {
             let range = self.share.ranges[0];
             if local.totals(range).is_none_or(|totals| totals.keys > 0) {
                 for (key, resident) in self.next_values(local, range, &mut read) {
-                    if let Some(mut value) = Candidate::of(local.context, key, resident) {
+                    if let Some(mut value) = Candidate::of(local.context, key, resident)
+                        && (self.group.as_ref()).is_none_or(|group| group.position == value.hash)
+                    {
                         value.record_read(value.local_read_ms(local.context, recency));
                         bytes += value.bytes();
                         self.sample.push(value);
@@ -286,6 +327,23 @@ impl Evictor {
         range: RangeId,
         read: &mut usize,
     ) -> Vec<(Bytes, Resident)> {
+        let values_of = |entries: Vec<(Bytes, Bytes)>| -> Vec<_> {
+            let value = |(key, entry)| Some((key, Resident::of(entry)?.0));
+            entries.into_iter().filter_map(value).collect()
+        };
+        if let Some(group) = self.group.as_mut().filter(|group| !group.uses_index) {
+            let positions = (group.position, group.position);
+            let page = read_positions(local.store, range.bucket, positions, &self.share.after);
+            let page = self.share.advance(page.unwrap_or_default());
+            *read += page.entries.len() + SEEK;
+            group.records += page.entries.len() as u64;
+            if !page.cut {
+                let records = std::mem::take(&mut group.records);
+                let totals = local.totals(range);
+                group.uses_index = totals.is_some_and(|one| records > one.keys * RECORDS_PER_VALUE);
+            }
+            return values_of(page.entries);
+        }
         let fingerprints = local.fingerprints;
         let indexed = fingerprints.with_residents(local.partitions(), range, |index, totals| {
             index.page(range, totals, &self.share.after)
@@ -295,10 +353,9 @@ impl Evictor {
             self.share.after = last.map(|(key, _)| key.clone()).unwrap_or_default();
             return values;
         }
-        let entries = self.share.page(local, range).entries.into_iter();
+        let entries = self.share.page(local, range).entries;
         *read += entries.len() + SEEK;
-        let values = entries.filter_map(|(key, entry)| Some((key, Resident::of(entry)?.0)));
-        let values: Vec<_> = values.collect();
+        let values = values_of(entries);
         fingerprints.with_residents(local.partitions(), range, |index, _| {
             for (key, resident) in &values {
                 index.correct(range, key, None, Some(*resident));
@@ -308,15 +365,11 @@ impl Evictor {
     }
 
     /// Earlier victims are included, because they may have been read since.
-    fn questions<S>(
-        &self,
-        local: &Local<'_, S>,
-        bucket: &Bucket,
-    ) -> BTreeMap<NodeId, Vec<KeyHash>> {
+    fn questions<S>(&self, local: &Local<'_, S>, bucket: &Bucket) -> BTreeMap<NodeId, Vec<KeyId>> {
         let mut questions = BTreeMap::<_, Vec<_>>::new();
         for value in self.victims.iter().chain(&self.sample) {
             for replica in ReplicaSet::of(local.context.view, bucket, value.hash).all() {
-                questions.entry(replica).or_default().push(value.hash);
+                questions.entry(replica).or_default().push(value.id);
             }
         }
         questions.remove(&local.replica.node);
@@ -324,9 +377,10 @@ impl Evictor {
     }
 
     /// The sample's expired values and its least recently used quarter become victims. While
-    /// writers wait it is half, which needs half the reading.
-    fn choose_victims(&mut self, reads: &BTreeMap<KeyHash, u64>, usage: Usage) {
-        let read_ms = |value: &Candidate| reads.get(&value.hash).copied();
+    /// writers wait it is half, which needs half the reading. In a grouped bucket, which passes the
+    /// time, it is that part of the whole share.
+    fn choose_victims(&mut self, reads: &BTreeMap<KeyId, u64>, usage: Usage, now_ms: Option<u64>) {
+        let read_ms = |value: &Candidate| reads.get(&value.id).copied();
         self.victims
             .retain(|victim| !victim.is_read_since(read_ms(victim)));
         let mut sample = std::mem::take(&mut self.sample);
@@ -336,8 +390,47 @@ impl Evictor {
         sample.sort_by_key(|one| one.used_ms);
         let expired = sample.partition_point(|one| one.used_ms.is_none());
         let divisor = if usage.headroom() == 0 { 2 } else { 4 };
-        sample.truncate(sample.len().div_ceil(divisor).max(expired));
-        self.victims.extend(sample);
+        let old = match now_ms {
+            Some(now_ms) => self.count_old(&sample, usage, divisor, now_ms),
+            None => sample.len().div_ceil(divisor),
+        };
+        for (rank, value) in sample.into_iter().enumerate() {
+            // A value above a group's limit would otherwise push out all others first.
+            if self.group.is_some() && value.bytes() > usage.limit_bytes {
+                self.victims.push_front(value);
+            } else if rank < old.max(expired) {
+                self.victims.push_back(value);
+            }
+        }
+    }
+
+    /// The number of values in a sorted sample that belong to the oldest part of the share.
+    fn count_old(
+        &mut self,
+        sample: &[Candidate],
+        usage: Usage,
+        divisor: usize,
+        now_ms: u64,
+    ) -> usize {
+        if sample.is_empty() {
+            return 0;
+        }
+        let age = |one: &Candidate| one.used_ms.map_or(u64::MAX, |ms| now_ms.saturating_sub(ms));
+        let sampled_bytes = sample.iter().map(Candidate::bytes).sum();
+        let count = sample.len() as u64;
+        let values = scale(usage.bytes, count, sampled_bytes).max(count);
+        let stride = values / AGES + 1;
+        self.ages
+            .extend(sample.iter().step_by(stride as usize).map(age));
+        let outdated = self
+            .ages
+            .len()
+            .saturating_sub(values.div_ceil(stride) as usize);
+        self.ages.drain(..outdated);
+        let mut ages = Vec::from_iter(self.ages.iter().copied());
+        ages.sort_unstable();
+        let least = ages[ages.len() - ages.len().div_ceil(divisor)];
+        sample.partition_point(|one| age(one) >= least)
     }
 
     fn evict(
@@ -367,11 +460,13 @@ impl Evictor {
 
 impl Candidate {
     fn of(context: RequestContext<'_>, key: Bytes, resident: Resident) -> Option<Self> {
-        let (hash, ..) = parse_storage_key(&key)?;
+        let (hash, bucket, name) = parse_storage_key(&key)?;
+        let id = context.view.hasher(bucket).id_at(hash, name);
         let written_ms = Some(resident.written.millis()).filter(|ms| is_plausible(context, *ms));
         Some(Self {
             key,
             hash,
+            id,
             resident,
             used_ms: (resident.expires_ms > context.now_ms).then(|| written_ms.unwrap_or(0)),
             sampled_ms: context.now_ms,
@@ -379,7 +474,7 @@ impl Candidate {
     }
 
     fn local_read_ms(&self, context: RequestContext<'_>, recency: &Recency) -> Option<u64> {
-        let read_ms = recency.read_ms(self.hash);
+        let read_ms = recency.read_ms(self.id);
         read_ms.filter(|ms| is_plausible(context, *ms))
     }
 

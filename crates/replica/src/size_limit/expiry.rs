@@ -64,12 +64,23 @@ impl ExpirySearch {
         is_short: impl Fn(u32) -> bool,
         kept_ms: u64,
     ) -> Option<Found> {
+        self.step_with_ranges(local, is_short, &BTreeSet::new(), kept_ms)
+    }
+
+    /// Like [`Self::step`], and also searches these ranges of other buckets.
+    pub fn step_with_ranges(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        is_short: impl Fn(u32) -> bool,
+        ranges: &BTreeSet<RangeId>,
+        kept_ms: u64,
+    ) -> Option<Found> {
         let cutoff = Cutoff {
             safe_ms: local.context.safe_ms,
             kept_ms: kept_ms.min(KEPT_MS),
             strong_bytes_min: 0,
         };
-        self.search(local, is_short, cutoff, PASS_MS, u64::MAX)
+        self.search(local, is_short, ranges, cutoff, PASS_MS, u64::MAX)
     }
 
     /// Searches on in all buckets, for values that expired `kept_ms` ago. Passes start
@@ -92,7 +103,14 @@ impl ExpirySearch {
         let floor_ms_max = cutoff
             .until_ms()
             .saturating_sub(kept_ms / PURGE_LAG_DIVISOR);
-        self.search(local, is_wanted, cutoff, pass_ms, floor_ms_max)
+        self.search(
+            local,
+            is_wanted,
+            &BTreeSet::new(),
+            cutoff,
+            pass_ms,
+            floor_ms_max,
+        )
     }
 
     /// The ranges that the passes in progress have yet to search.
@@ -105,6 +123,7 @@ impl ExpirySearch {
         &mut self,
         local: &Local<'_, impl Store>,
         is_wanted: impl Fn(u32) -> bool,
+        ranges: &BTreeSet<RangeId>,
         cutoff: Cutoff,
         pass_ms: u64,
         floor_ms_max: u64,
@@ -122,8 +141,7 @@ impl ExpirySearch {
                 .iter()
                 .map(|bucket| bucket.number);
             let wanted: BTreeSet<_> = buckets.filter(|bucket| is_wanted(*bucket)).collect();
-            let is_wanted = |bucket| wanted.contains(&bucket);
-            self.start_passes(local, is_wanted, cutoff.until_ms(), floor_ms_max);
+            self.start_passes(local, &wanted, ranges, cutoff.until_ms(), floor_ms_max);
         }
         let mut pass = self.passes.pop_front()?;
         let mut found = Found::default();
@@ -158,16 +176,22 @@ impl ExpirySearch {
     fn start_passes<S>(
         &mut self,
         local: &Local<'_, S>,
-        is_wanted: impl Fn(u32) -> bool,
+        buckets: &BTreeSet<u32>,
+        ranges: &BTreeSet<RangeId>,
         until_ms: u64,
         floor_ms_max: u64,
     ) {
+        let of_ranges: BTreeSet<_> = ranges.iter().map(|range| range.bucket).collect();
+        let is_wanted = |bucket| buckets.contains(&bucket) || of_ranges.contains(&bucket);
         self.searched
             .retain(|range, _| is_wanted(range.bucket) && local.totals(*range).is_some());
         let is_idle = |bucket| self.passes.iter().all(|pass| pass.bucket != bucket);
         for (bucket, mut share) in Share::all(local, |bucket| is_wanted(bucket) && is_idle(bucket))
         {
             share.ranges.retain(|range| {
+                if !buckets.contains(&bucket) && !ranges.contains(range) {
+                    return false;
+                }
                 let (from, _) = KeyHash::token_range(range.partition, self.partitions);
                 if local.context.marks.at(bucket, from).floor.millis() > floor_ms_max {
                     return false;

@@ -7,7 +7,7 @@
 //! (8 bytes each), and its answer the milliseconds since each key's last read (4 bytes each, all
 //! ones for none). Ages do not depend on the two nodes' clocks. Numbers are big-endian.
 
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -34,49 +34,51 @@ impl Recency {
     }
 
     /// Records a read that found a value.
-    pub fn record(&self, hash: KeyHash, now_ms: u64) {
-        let (slot, tag) = self.slot(hash);
+    pub fn record(&self, key_id: KeyId, now_ms: u64) {
+        let (slot, tag) = self.slot(key_id);
         slot.store(now_ms << TAG_BITS | tag, Ordering::Relaxed);
     }
 
     /// The time of a key's last read, if the table still has it.
-    pub fn read_ms(&self, hash: KeyHash) -> Option<u64> {
-        let (slot, tag) = self.slot(hash);
+    pub fn read_ms(&self, key_id: KeyId) -> Option<u64> {
+        let (slot, tag) = self.slot(key_id);
         let entry = slot.load(Ordering::Relaxed);
         (entry & TAG_MASK == tag).then_some(entry >> TAG_BITS)
     }
 
     /// Answers another replica's question. `None`: it is malformed.
     pub fn answer(&self, question: &[u8], now_ms: u64) -> Option<Bytes> {
-        let (hashes, []) = question.as_chunks() else {
+        let (key_ids, []) = question.as_chunks() else {
             return None;
         };
-        let age = |hash: &[u8; 8]| {
-            let read_ms = self.read_ms(KeyHash(u64::from_be_bytes(*hash)));
+        let age = |key_id: &[u8; 8]| {
+            let read_ms = self.read_ms(KeyId(u64::from_be_bytes(*key_id)));
             let read_ms = read_ms.filter(|ms| *ms <= now_ms + AHEAD_MS_MAX);
             let age_ms = read_ms.and_then(|ms| now_ms.saturating_sub(ms).try_into().ok());
             age_ms.unwrap_or(UNREAD).to_be_bytes()
         };
-        Some(hashes.iter().flat_map(age).collect())
+        Some(key_ids.iter().flat_map(age).collect())
     }
 
     /// Uses the low bits, because the high ones are alike within a partition.
-    fn slot(&self, hash: KeyHash) -> (&AtomicU64, u64) {
-        let index = (hash.0 >> TAG_BITS) % self.0.len() as u64;
-        (&self.0[index as usize], hash.0 & TAG_MASK)
+    fn slot(&self, key_id: KeyId) -> (&AtomicU64, u64) {
+        let index = (key_id.0 >> TAG_BITS) % self.0.len() as u64;
+        (&self.0[index as usize], key_id.0 & TAG_MASK)
     }
 }
 
 /// The question about these keys.
-pub fn question(keys: &[KeyHash]) -> Bytes {
-    keys.iter().flat_map(|hash| hash.0.to_be_bytes()).collect()
+pub fn question(keys: &[KeyId]) -> Bytes {
+    keys.iter()
+        .flat_map(|key_id| key_id.0.to_be_bytes())
+        .collect()
 }
 
 /// The keys of a question that were read, with the times of those reads.
-pub fn reads(keys: &[KeyHash], answer: &[u8], now_ms: u64) -> Vec<(KeyHash, u64)> {
+pub fn reads(keys: &[KeyId], answer: &[u8], now_ms: u64) -> Vec<(KeyId, u64)> {
     let ages = answer.as_chunks().0.iter().copied().map(u32::from_be_bytes);
     let read = keys.iter().zip(ages).filter(|(_, age)| *age != UNREAD);
-    read.map(|(hash, age_ms)| (*hash, now_ms.saturating_sub(age_ms.into())))
+    read.map(|(key_id, age_ms)| (*key_id, now_ms.saturating_sub(age_ms.into())))
         .collect()
 }
 
@@ -87,7 +89,7 @@ mod tests {
     #[test]
     fn reads_reach_a_replica_with_another_clock() {
         let recency = Recency::new(8);
-        let keys = [1, 2, 3].map(|n| KeyHash(n << TAG_BITS | n));
+        let keys = [1, 2, 3].map(|n| KeyId(n << TAG_BITS | n));
         recency.record(keys[0], 900);
         recency.record(keys[2], 1_001 + AHEAD_MS_MAX);
         let answer = recency.answer(&question(&keys), 1_000).unwrap();

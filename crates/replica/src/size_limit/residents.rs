@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 64 << 20;
 const ENTRY_BYTES: usize = 80;
 /// Most of the memory is kept for ranges with at least this many records for each value, so that
 /// a large cache cannot take it from those whose limit depends on it.
-const RECORDS_PER_VALUE: u64 = 4;
+pub(super) const RECORDS_PER_VALUE: u64 = 4;
 /// A smaller range is cheap to scan.
 const RECORDS_MIN: u64 = 64;
 

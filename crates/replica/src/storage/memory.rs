@@ -1,6 +1,6 @@
 //! An in-memory store with the same guarantees as the server's, which can simulate crashes.
 
-use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
+use crate::storage::{Batch, Change, Direction, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -112,11 +112,16 @@ impl Store for MemoryStore {
         let inner = self.lock();
         let mut slice = Slice::default();
         let mut bytes = 0;
+        let is_within = |((of, key), _): &(&(Family, Bytes), &Bytes)| {
+            *of == family && span.until.as_ref().is_none_or(|until| key < until)
+        };
         let from = (family, span.from.clone());
-        for ((of, key), value) in inner.entries.range(from..) {
-            if *of != family || span.until.as_ref().is_some_and(|until| key >= until) {
-                break;
-            }
+        let ascending = inner.entries.range(from..).take_while(is_within);
+        let entries: Box<dyn Iterator<Item = _>> = match span.group {
+            Some(Direction::Descending) => Box::new(Vec::from_iter(ascending).into_iter().rev()),
+            Some(Direction::Ascending) | None => Box::new(ascending),
+        };
+        for ((_, key), value) in entries {
             if span.bucket.is_some() && span.bucket != bucket_of(key) {
                 continue;
             }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 type Logs = ChangeLogs<usize>;
 
 fn poll(keys: &[u64], all: bool, cursor: Option<Cursor>) -> ChangePoll {
-    let keys = keys.iter().copied().map(KeyHash).collect();
+    let keys = keys.iter().copied().map(KeyId).collect();
     ChangePoll {
         keys,
         all,
@@ -33,7 +33,7 @@ fn started() -> (Logs, Cursor) {
 
 fn append(logs: &mut Logs, key: u64, times: usize) -> Vec<usize> {
     let mut woken = Vec::new();
-    (0..times).for_each(|_| logs.append(KeyHash(key), 0, &mut woken));
+    (0..times).for_each(|_| logs.append(KeyId(key), 0, &mut woken));
     woken
 }
 
@@ -49,10 +49,10 @@ fn overflow_resets_a_late_poll_but_not_a_waiting_one() {
         ..poll(&[1], true, Some(cursor))
     };
     let whole = ask(&mut logs, whole);
-    assert!(!whole.partial && whole.keys == [KeyHash(2); CHANGES_MAX]);
+    assert!(!whole.partial && whole.keys == [KeyId(2); CHANGES_MAX]);
     assert_eq!(append(&mut logs, 1, 1), [7]);
     let waited = finish(&mut logs, ticket);
-    assert_eq!((waited.reset, waited.keys), (false, vec![KeyHash(1)]));
+    assert_eq!((waited.reset, waited.keys), (false, vec![KeyId(1)]));
     assert!(ask(&mut logs, poll(&[1], false, Some(cursor))).reset);
     assert_eq!(logs.logs[&0].changes.len(), CHANGES_MAX);
 }
@@ -108,13 +108,13 @@ proptest! {
         let mut cursors = [cursor; 4];
         let mut tickets = [None; 4];
         let mut wakes = [0; 4];
-        let mut unseen: [BTreeSet<KeyHash>; 4] = Default::default();
+        let mut unseen: [BTreeSet<KeyId>; 4] = Default::default();
         let listed = |client: usize| [client as u64 + 1, client as u64];
         for (client, write, is_received) in steps {
             if let Some(key) = write {
                 append(&mut logs, key, 1).into_iter().for_each(|woken| wakes[woken] += 1);
                 for other in (0..4).filter(|n| *n == 0 || listed(*n).contains(&key)) {
-                    unseen[other].insert(KeyHash(key));
+                    unseen[other].insert(KeyId(key));
                 }
             } else if let Some(ticket) = tickets[client].take() {
                 let notices = finish(&mut logs, ticket);

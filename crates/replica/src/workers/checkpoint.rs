@@ -1,10 +1,12 @@
 //! Maintains the fingerprints: checkpoints bound the journal that a restart has to read, and scans
-//! keep the number of leaves in proportion to the size of each range.
+//! keep the number of leaves in proportion to the size of each range. It also divides large key
+//! groups into blocks.
 
 use super::anti_entropy::report_scan;
-use super::{Action, Kind, Node, Outcome, Pace, Plan, Worker};
+use super::{Action, Kind, Node, Notice, Outcome, Pace, Plan, Worker};
 use crate::fair::Priority;
 use crate::repair::budget;
+use crate::repair::fingerprints::DIVISIONS_MAX;
 use crate::repair::maintenance::{Maintenance, range_state_in};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::repair::RangeId;
@@ -61,9 +63,14 @@ impl Worker for Checkpointer {
         outcome: Outcome,
         plan: &mut Plan<Self::Job>,
     ) {
-        let Some(range) = job else { return };
         let progress = outcome.progress();
         report_scan(node, &progress, plan);
+        let Some(range) = job else {
+            if progress.bytes > 0 {
+                plan.notify(Notice::RepairRead(progress.bytes as u64));
+            }
+            return;
+        };
         if self.resizes.get(&range) == Some(&false) {
             let cost = budget::cost(progress.scanned, progress.bytes as u64);
             self.budgeted_ms = node.local.mono_ms + node.budget().search_ms(cost);
@@ -94,10 +101,34 @@ impl Checkpointer {
                 plan.start(Some(range), Action::Maintain(scan, priority));
                 Pace::NOW
             }
-            None if wait_ms > 0 && !self.resizes.is_empty() => Pace::after(wait_ms.min(POLL_MS)),
-            None => Pace::idle(POLL_MS),
+            None => divide(node, plan).unwrap_or_else(|| {
+                if wait_ms > 0 && !self.resizes.is_empty() {
+                    Pace::after(wait_ms.min(POLL_MS))
+                } else {
+                    Pace::idle(POLL_MS)
+                }
+            }),
         }
     }
+}
+
+/// Starts a step that divides key groups into blocks, if any are waiting.
+fn divide<S>(node: &Node<'_, S>, plan: &mut Plan<Option<RangeId>>) -> Option<Pace> {
+    let divisions = node.local.fingerprints.divisions();
+    if divisions.is_empty() {
+        return None;
+    }
+    // A key that is deleted and written in turn asks for the same split again and again.
+    let is_behind =
+        divisions.len() == DIVISIONS_MAX || divisions.iter().any(|one| one.last.is_none());
+    plan.count(1);
+    let work = Maintenance::Divide(divisions);
+    plan.start(None, Action::Maintain(work, Some(Priority::Normal)));
+    Some(if is_behind {
+        Pace::NOW
+    } else {
+        Pace::after(POLL_MS)
+    })
 }
 
 /// A range that is still being streamed does not have its final size yet.

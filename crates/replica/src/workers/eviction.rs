@@ -1,6 +1,9 @@
-//! Measures the buckets that have a [size limit](crate::size_limit), and sends their evictions.
+//! Measures the buckets and groups that have a [limit](crate::size_limit), and sends evictions.
 
+mod groups;
 mod reads;
+#[cfg(test)]
+mod tests;
 
 use super::{Kind, Lane, Node, Notice, Outcome, Pace, Plan, Request, Worker};
 use crate::rules::FullQuota;
@@ -10,7 +13,8 @@ use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::{Answer, Operation};
-use reads::{Asked, Inquiries};
+use groups::Groups;
+use reads::{Asked, Inquiries, Target};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between measurements of a bucket that is being written or is evicting.
@@ -33,6 +37,7 @@ const IN_FLIGHT_MAX: usize = 64;
 pub struct Eviction {
     epoch: Option<u64>,
     buckets: BTreeMap<u32, Limited>,
+    groups: Groups,
     inquiries: Inquiries,
     /// When all buckets are measured next.
     all_ms: u64,
@@ -85,9 +90,13 @@ impl Worker for Eviction {
             return Ok(Pace::UNTIL_WOKEN);
         }
         let mut is_urgent = self.is_cut;
-        for (bucket, reads) in self.inquiries.take_answered(now_ms) {
-            if let Some(limited) = self.buckets.get_mut(&bucket) {
-                limited.evictor.handle_reads(reads);
+        for ((bucket, group), reads) in self.inquiries.take_answered(now_ms) {
+            let evictor = match group {
+                Some(position) => self.groups.evictors.get_mut(&(bucket, position)),
+                None => self.buckets.get_mut(&bucket).map(|one| &mut one.evictor),
+            };
+            if let Some(evictor) = evictor {
+                evictor.handle_reads(reads);
                 is_urgent = true;
             }
         }
@@ -158,12 +167,10 @@ impl Eviction {
             self.all_ms = local.mono_ms + IDLE_MS;
         }
         self.ended_ms = local.mono_ms;
-        self.is_evicting = false;
+        let mut round = self.groups.round(node);
+        self.is_evicting = round.is_busy;
         self.is_cut = false;
-        let mut batches = Vec::new();
-        let mut full_quotas = Vec::new();
         let mut short = BTreeSet::new();
-        let mut excess = 0;
         for (&bucket, limited) in &mut self.buckets {
             let Some(limit) = view.size_limit(bucket) else {
                 continue;
@@ -185,20 +192,26 @@ impl Eviction {
                 plan.wakes.push(Kind::AntiEntropy);
             }
             if limit.evict {
-                excess += usage.bytes.saturating_sub(usage.limit_bytes);
+                round.excess += usage.bytes.saturating_sub(usage.limit_bytes);
                 let batch = limited.evictor.step(local, node.shared.recency(), usage);
-                batches.push((bucket, batch));
+                round.batches.push(((bucket, None), batch));
             } else {
-                let max_bytes = limit.max_bytes;
-                full_quotas.extend(usage.is_full().then_some(FullQuota { bucket, max_bytes }));
+                round
+                    .full_quotas
+                    .extend(usage.is_full().then_some(FullQuota {
+                        bucket,
+                        group: None,
+                        max_bytes: limit.max_bytes,
+                    }));
                 short.extend(usage.is_nearly_full().then_some(bucket));
             }
         }
         *node.shared.short.lock() = short;
-        plan.notify(Notice::FullQuotas(full_quotas));
-        plan.set_backlog(excess);
-        for (bucket, batch) in batches {
-            self.evict(node, bucket, batch, plan);
+        round.full_quotas.sort_unstable();
+        plan.notify(Notice::FullQuotas(round.full_quotas));
+        plan.set_backlog(round.excess);
+        for (target, batch) in round.batches {
+            self.evict(node, target, batch, plan);
         }
     }
 
@@ -217,6 +230,7 @@ impl Eviction {
         };
         let buckets = view.buckets.iter().map(|bucket| bucket.number);
         self.buckets = buckets.filter(|one| has_limit(*one)).map(limited).collect();
+        self.groups.follow(node);
         self.inquiries.follow(view);
         let evicts = |bucket| view.evicts(bucket);
         node.shared.brake.lock().retain_evicting(evicts);
@@ -227,13 +241,13 @@ impl Eviction {
     fn evict<S>(
         &mut self,
         node: &Node<'_, S>,
-        bucket: u32,
+        target @ (bucket, _): Target,
         mut batch: Evictions,
         plan: &mut Plan<Job>,
     ) {
         let questions = std::mem::take(&mut batch.questions);
         let now_ms = node.local.mono_ms;
-        self.inquiries.ask(bucket, questions, now_ms, plan);
+        self.inquiries.ask(target, questions, now_ms, plan);
         if batch.is_cut || !batch.is_empty() {
             self.own_in_flight += usize::from(!batch.expired.is_empty());
             plan.write(Job::Expire, std::mem::take(&mut batch.expired));

@@ -23,7 +23,7 @@ pub struct Expiry {
     allowance: Allowance,
 }
 
-/// Removes expired values early while the disk or a quota is nearly full.
+/// Removes expired values early while the disk, a quota or a group is nearly full.
 #[derive(Debug, Default)]
 pub struct EarlyExpiry(ExpirySearch);
 
@@ -81,7 +81,10 @@ impl Worker for EarlyExpiry {
         let short = node.shared.short.lock().clone();
         let is_short = |bucket| node.disk != DiskState::Ok || short.contains(&bucket);
         let kept_ms = node.settings.expired_kept_ms;
-        let found = self.0.step(&node.local, is_short, kept_ms);
+        let ranges = node.shared.groups.short_ranges();
+        let found = self
+            .0
+            .step_with_ranges(&node.local, is_short, &ranges, kept_ms);
         plan.set_backlog(self.0.ranges_left());
         let Some(found) = found else {
             return Ok(Pace::idle(POLL_MS));

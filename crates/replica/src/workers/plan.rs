@@ -7,7 +7,7 @@ use crate::repair::maintenance::{Maintenance, Progress};
 use crate::rules::{FullQuota, Mutation, Task};
 use crate::size_limit::Usage;
 use crate::storage::StoreError;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub enum Action {
     /// Find out which of these nodes are up. The outcome is [`Outcome::Reached`].
     Probe(Vec<NodeId>),
     /// Ask a replica when these keys were last read. The outcome is [`Outcome::Reads`].
-    AskReads(NodeId, Vec<KeyHash>),
+    AskReads(NodeId, Vec<KeyId>),
 }
 
 /// Operations for a replica, which may be this node.
@@ -102,7 +102,7 @@ pub enum Outcome {
     /// The nodes that answered a probe.
     Reached(Vec<NodeId>),
     /// The keys that a replica has served, with the times of their last reads.
-    Reads(Vec<(KeyHash, u64)>),
+    Reads(Vec<(KeyId, u64)>),
 }
 
 /// An event that is logged, counted, or published to the request path.

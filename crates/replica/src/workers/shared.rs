@@ -10,6 +10,7 @@ use crate::rebalance::rate::RateMeter;
 use crate::rebalance::stream::Streamer;
 use crate::repair::anti_entropy::Due;
 use crate::repair::siblings::confirmed::Confirmed;
+use crate::size_limit::groups::{GroupChanges, GroupSizes};
 use crate::size_limit::recency::{Recency, SLOTS};
 use annulet_protocol::erasure::Cleanup;
 use annulet_protocol::ids::NodeId;
@@ -44,6 +45,8 @@ pub struct Shared {
     pub demand: Locked<Demand>,
     /// The times of recent reads. It is allocated for the first evicting bucket.
     pub recency: OnceLock<Recency>,
+    /// The sizes of the large groups.
+    pub groups: GroupSizes,
     pub(super) brake: Locked<Brake>,
     /// The buckets that have nearly reached their quota.
     pub(super) short: Locked<BTreeSet<u32>>,
@@ -108,6 +111,16 @@ impl Shared {
             let room = CORRUPT_MAX.saturating_sub(corrupt.len());
             corrupt.extend(keys.iter().take(room).cloned());
         }
+    }
+
+    /// Takes a batch's [changes](GroupSizes::changes) after it was written, and before it is
+    /// answered. Returns whether eviction must be woken.
+    pub fn record_group_changes(&self, changes: GroupChanges) -> bool {
+        let mut is_new = false;
+        for bucket in self.groups.apply(changes) {
+            is_new |= self.demand.lock().written.insert(bucket);
+        }
+        is_new
     }
 
     /// Takes the queued corrupt records.

@@ -57,7 +57,9 @@ fn created(view: &View, create: &ConfigureBucket) -> Result<Vec<BucketChange>, R
     } else {
         default_grace_ms(&bucket)
     };
+    let groups = settings.new_groups(&bucket).map_err(Rejection::Invalid)?;
     let mut changes = vec![BucketChange::Created(bucket)];
+    changes.extend(groups.map(BucketChange::Groups));
     if limit.is_some() {
         changes.push(BucketChange::Limit(BucketLimit { number, limit }));
     }
@@ -83,6 +85,11 @@ fn changed(view: &View, set: &ConfigureBucket) -> Result<Vec<BucketChange>, Reje
         write_level: settings.write_level.unwrap_or(bucket.write_level),
         ttl_ms: settings.ttl_ms.or(bucket.ttl_ms).filter(|ms| *ms > 0),
     })];
+    let groups = settings.changed_groups(bucket, view.groups(number));
+    let groups = groups.map_err(Rejection::Invalid)?;
+    if groups != view.groups(number) {
+        changes.extend(groups.map(BucketChange::Groups));
+    }
     let mut grace_ms = settings.grace_ms;
     if settings.has_size_limit() {
         let current = view.size_limit(number);

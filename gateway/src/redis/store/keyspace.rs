@@ -2,7 +2,7 @@
 
 use super::key::done;
 use super::{Done, Failure, Opened, Result, Target};
-use annulet::ScanOptions;
+use annulet::{ScanOptions, ScanPage};
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use annulet_redis::Reply;
 use annulet_redis::command::{Keyspace, Scan};
@@ -158,7 +158,12 @@ impl Target<'_> {
     }
 
     async fn scan(&self, scan: &Scan) -> Result<Done> {
-        let (mut keys, next) = self.page(scan).await?;
+        let view = self.store.client.view();
+        let bucket = view.bucket_named(self.bucket.name());
+        let (mut keys, next) = match bucket.map(|bucket| view.hasher(bucket.number)) {
+            Some(hasher) if hasher.is_grouped() => self.grouped_page(scan, hasher).await?,
+            Some(_) | None => self.page(scan).await?,
+        };
         let matcher = scan.pattern.compile();
         keys.retain(|key| matcher.matches(key));
         if let Some(wanted) = &scan.type_name {
@@ -189,11 +194,7 @@ impl Target<'_> {
         })?;
         let mut keys = Vec::new();
         let next = loop {
-            let page = match tokio::time::timeout(PAGE_TIME_MAX, native.next_page()).await {
-                Ok(page) => Some(page?.unwrap_or_default()),
-                Err(_) => native.partial_page(),
-            };
-            let Some(page) = page else { continue };
+            let page = timely_page(&mut native).await?;
             keys.extend(page.entries.into_iter().map(|entry| entry.key));
             match page.cursor.as_deref().and_then(Cursor::from_native) {
                 None => return Ok((keys, None)),
@@ -209,6 +210,18 @@ impl Target<'_> {
     }
 }
 
+/// The next page, or the part of it that arrives in time.
+pub(super) async fn timely_page(scan: &mut annulet::Scan) -> Result<ScanPage> {
+    loop {
+        if let Ok(page) = tokio::time::timeout(PAGE_TIME_MAX, scan.next_page()).await {
+            return Ok(page?.unwrap_or_default());
+        }
+        if let Some(page) = scan.partial_page() {
+            return Ok(page);
+        }
+    }
+}
+
 fn read(replies: Vec<Reply>) -> Done {
     Done {
         replies,
@@ -216,7 +229,7 @@ fn read(replies: Vec<Reply>) -> Done {
     }
 }
 
-fn listing(prefix: Bytes) -> ScanOptions {
+pub(super) fn listing(prefix: Bytes) -> ScanOptions {
     ScanOptions {
         keys_only: true,
         page_entries: PAGE_ENTRIES_MAX,

@@ -114,6 +114,8 @@ impl Command {
             max_bytes,
             evict,
             ref regions,
+            group_by,
+            group_max_bytes,
         } = *settings;
         self.with("mode", mode)
             .with("replicas", replicas)
@@ -125,6 +127,8 @@ impl Command {
             .with("grace_ms", grace_ms)
             .with("max_bytes", max_bytes)
             .with("evict", evict)
+            .with("group_by", group_by.map(char::escape_default))
+            .with("group_max_bytes", group_max_bytes)
             .with_regions(regions)
     }
 }

@@ -19,7 +19,7 @@ use crate::storage::{
     Engine, Entry, ErasureStep, Health, NOT_CACHED, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency,
     Usage,
 };
-use annulet_replica::storage::{Batch, Family, StoreError};
+use annulet_replica::storage::{Batch, Family, Slice, Span, StoreError};
 use bytes::Bytes;
 use rocksdb::CStrLike;
 use rocksdb::ErrorKind;
@@ -85,6 +85,11 @@ impl Engine for RocksStore {
             Family::Values => self.records.read(family, keys, false, missing),
             Family::Hints | Family::Notes => missing(keys),
         }
+    }
+
+    fn range_cached(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
+        let slice = self.read_cached_group(family, span);
+        slice.ok_or(StoreError::Busy(String::new()))
     }
 
     fn is_cached(&self, key: &[u8]) -> bool {

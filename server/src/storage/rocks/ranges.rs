@@ -2,9 +2,9 @@
 //! merged into storage key order.
 
 use super::{RocksStore, keys, unreadable};
-use annulet_replica::storage::{Family, Slice, Span, StoreError};
+use annulet_replica::storage::{Direction, Family, Slice, Span, StoreError};
 use bytes::Bytes;
-use rocksdb::{DBRawIterator, ReadOptions};
+use rocksdb::{DBRawIterator, ReadOptions, ReadTier};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
@@ -17,6 +17,9 @@ const UNCACHED_BUCKETS_MAX: usize = 8;
 /// because a page takes only a part of its records from each file.
 const READAHEAD_BYTES: usize = 32 << 10;
 const READAHEAD_ENTRIES_MIN: usize = 256;
+/// A read from memory gives up at this many entries or bytes, because other requests wait for it.
+const CACHED_ENTRIES_MAX: usize = 64;
+const CACHED_BYTES_MAX: usize = 64 << 10;
 
 /// A range of disk keys that is read in chunks. It holds no iterator between chunks, because each
 /// iterator pins blocks and there may be thousands of buckets.
@@ -44,6 +47,9 @@ impl RocksStore {
     /// rewrite the files of its last level.
     pub(super) fn read_span(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
         let ranges = self.disk_ranges(family, span);
+        if let (Some(direction), [range]) = (span.group, &ranges[..]) {
+            return self.read_group(range, direction, span, ReadOptions::default());
+        }
         let count = ranges.len();
         let source = Source {
             store: self,
@@ -80,6 +86,58 @@ impl RocksStore {
             heads.extend(next.map(|entry| Reverse((entry, index))));
         }
         Ok(slice)
+    }
+
+    /// Reads a span of one group from the memtables and the block cache. `None`: it is long, or
+    /// needs the disk, which also reports any error.
+    pub(super) fn read_cached_group(&self, family: Family, span: &Span) -> Option<Slice> {
+        let direction = span.group?;
+        let [range] = &self.disk_ranges(family, span)[..] else {
+            return None;
+        };
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        options.set_max_skippable_internal_keys(SKIPPED_MAX);
+        let short = Span {
+            entries_max: span.entries_max.min(CACHED_ENTRIES_MAX),
+            bytes_max: span.bytes_max.min(CACHED_BYTES_MAX),
+            ..span.clone()
+        };
+        let slice = self.read_group(range, direction, &short, options).ok()?;
+        (!slice.cut || slice.entries.len() >= span.entries_max).then_some(slice)
+    }
+
+    /// Reads records of one group through the block cache.
+    fn read_group(
+        &self,
+        (from, until): &(Bytes, Bytes),
+        direction: Direction,
+        span: &Span,
+        mut options: ReadOptions,
+    ) -> Result<Slice, StoreError> {
+        options.set_iterate_lower_bound(from.clone());
+        options.set_iterate_upper_bound(until.clone());
+        let family = self.family(Family::Records);
+        let mut found = self.db.raw_iterator_cf_opt(family, options);
+        match direction {
+            Direction::Ascending => found.seek_to_first(),
+            Direction::Descending => found.seek_to_last(),
+        }
+        let mut slice = Slice::default();
+        let mut bytes = 0;
+        while let Some((disk_key, value)) = found.item() {
+            bytes += disk_key.len() + value.len();
+            let entry = keys::from_disk(disk_key).map(|key| (key, Bytes::copy_from_slice(value)));
+            slice.entries.extend(entry);
+            if slice.entries.len() >= span.entries_max || bytes >= span.bytes_max {
+                return Ok(Slice { cut: true, ..slice });
+            }
+            match direction {
+                Direction::Ascending => found.next(),
+                Direction::Descending => found.prev(),
+            }
+        }
+        found.status().map(|()| slice).map_err(unreadable)
     }
 
     /// The ranges of disk keys that a span covers.

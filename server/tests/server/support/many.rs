@@ -1,6 +1,8 @@
 //! Several nodes of one cluster in one process.
 
 use super::{Authority, CLUSTER, Caller, Running, eventually, listener, member, write_files};
+use annulet_protocol::codec;
+use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use annulet_server::cluster_file::ClusterFile;
@@ -94,12 +96,19 @@ impl Many {
     }
 
     /// Starts all nodes before waiting for any to be ready, since a new node does not serve alone.
+    /// The feature level has then risen, so no epoch follows by itself.
     pub(crate) async fn start_all(&mut self) {
         for at in 0..self.servers.len() {
             self.start(at).await;
         }
         for at in 0..self.servers.len() {
             self.until_ready(at).await;
+            let caller = tokio::sync::Mutex::new(self.caller(at, "client").await);
+            eventually(async || {
+                let view = caller.lock().await.get("/v1/view").await.body;
+                codec::decode_view(&view).unwrap().feature_level() == SUPPORTED
+            })
+            .await;
         }
     }
 

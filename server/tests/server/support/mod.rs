@@ -382,6 +382,7 @@ pub(crate) fn request(operations: Vec<Operation>) -> Request {
         budget_ms: 10_000,
         bulk: false,
         to: None,
+        groups: true,
         operations,
     }
 }

@@ -83,6 +83,7 @@ fn comparison_bytes(view: &View, count: usize) -> u64 {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: false,
         operations: vec![Operation::Repair(question)],
     };
     let answer = RepairAnswer::States(States {

@@ -221,6 +221,7 @@ impl World {
             budget_ms: 5_000,
             bulk: false,
             to: None,
+            groups: false,
             operations,
         };
         let life = at.life;

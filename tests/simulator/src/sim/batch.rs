@@ -203,7 +203,7 @@ impl World {
         let core = &mut self.clients[client].core;
         let start = core.begin(now, quorum::Side::Write, call)?;
         let id = start.op;
-        let stamp = core.next_stamp(start.hash, now);
+        let stamp = core.next_stamp(start.key_id, now);
         let write = WriteOperation::new(start, Origin { stamp, op: id }, value, None)?;
         let key = (app_call.bucket.number, key);
         let home = client % self.scenario.regions;

@@ -100,6 +100,7 @@ impl World {
             budget_ms: 10_000,
             bulk: false,
             to: None,
+            groups: false,
             operations: vec![Operation::Accept(Box::new(late))],
         };
         let read = AppCall {

@@ -84,6 +84,7 @@ impl World {
             budget_ms,
             bulk: false,
             to: None,
+            groups: false,
             operations: sends.into_iter().map(|(_, s)| s.operation).collect(),
         };
         let is_read = request.operations.iter().all(|operation| {

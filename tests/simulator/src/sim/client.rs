@@ -14,6 +14,7 @@ use annulet_coordinator::client::{Core, Home, Now};
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
 use annulet_coordinator::read::{ReadDone, ReadOperation};
+use annulet_coordinator::scan::search::{SearchDone, SearchOperation};
 use annulet_coordinator::scan::{ScanDone, ScanOperation};
 use annulet_coordinator::siblings::delete::{DeleteDone, SiblingsDelete};
 use annulet_coordinator::siblings::put::{PutDone, SiblingsPut};
@@ -118,6 +119,7 @@ pub(crate) enum Machine {
     Write(WriteOperation),
     Touch(TouchOperation),
     Scan(ScanOperation),
+    Search(SearchOperation),
     GetSiblings(SiblingsRead),
     ExistsSiblings(SiblingsRead),
     PutSiblings(SiblingsPut),
@@ -137,6 +139,7 @@ pub(crate) enum Step {
     Written(Result<WriteDone, Error>),
     Touched(Result<TouchDone, Error>),
     Scanned(Result<ScanDone, Error>),
+    Searched(Result<SearchDone, Error>),
     SiblingsRead(Result<SiblingsDone, Error>),
     SiblingsPut(Result<PutDone, Error>),
     SiblingsDeleted(Result<DeleteDone, Error>),
@@ -175,6 +178,7 @@ macro_rules! with {
             Machine::Write($it) => steps($call, Step::Written),
             Machine::Touch($it) => steps($call, Step::Touched),
             Machine::Scan($it) => steps($call, Step::Scanned),
+            Machine::Search($it) => steps($call, Step::Searched),
             Machine::GetSiblings($it) | Machine::ExistsSiblings($it) => {
                 steps($call, Step::SiblingsRead)
             }
@@ -200,6 +204,7 @@ impl Machine {
             Self::Write(it) => it.next_wake_ms(),
             Self::Touch(it) => it.next_wake_ms(),
             Self::Scan(it) => it.next_wake_ms(),
+            Self::Search(it) => it.next_wake_ms(),
             Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.next_wake_ms(),
             Self::PutSiblings(it) => it.next_wake_ms(),
             Self::DeleteSiblings(it) => it.next_wake_ms(),
@@ -217,6 +222,7 @@ impl Machine {
             Self::Write(it) => it.awaits(node, attempt),
             Self::Touch(it) => it.awaits(node, attempt),
             Self::Scan(it) => it.awaits(node, attempt),
+            Self::Search(it) => it.awaits(node, attempt),
             Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.awaits(node, attempt),
             Self::PutSiblings(it) => it.awaits(node, attempt),
             Self::DeleteSiblings(it) => it.awaits(node, attempt),
@@ -234,6 +240,7 @@ impl Machine {
             Self::Write(it) => it.is_finished(),
             Self::Touch(it) => it.is_finished(),
             Self::Scan(it) => it.is_finished(),
+            Self::Search(it) => it.is_finished(),
             Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.is_finished(),
             Self::PutSiblings(it) => it.is_finished(),
             Self::DeleteSiblings(it) => it.is_finished(),
@@ -252,6 +259,7 @@ impl Machine {
             Self::Write(it) => it.cancel(),
             Self::Touch(it) => it.cancel(),
             Self::Scan(it) => it.cancel(),
+            Self::Search(it) => it.cancel(),
             Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.cancel(),
             Self::PutSiblings(it) => it.cancel(),
             Self::DeleteSiblings(it) => it.cancel(),
@@ -567,6 +575,7 @@ impl World {
                 Step::Written(result) => self.write_ends(client, op, result),
                 Step::Touched(result) => self.touch_ends(client, op, result),
                 Step::Scanned(result) => self.scan_ends(client, op, result),
+                Step::Searched(result) => self.search_ends(client, op, result),
                 Step::SiblingsRead(result) => self.siblings_read(client, op, result),
                 Step::SiblingsPut(result) => self.siblings_put(client, op, result),
                 Step::SiblingsDeleted(result) => {
@@ -689,7 +698,7 @@ fn restart_name(machine: &Machine) -> &'static str {
         Machine::BatchedGet(_) => "batched_get_restarted",
         Machine::BatchedWrite(_) => "batched_write_restarted",
         Machine::Touch(_) => "touch_restarted",
-        Machine::Scan(_) => "scan_restarted",
+        Machine::Scan(_) | Machine::Search(_) => "scan_restarted",
         Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
         Machine::PutSiblings(_) => "put_restarted",
         Machine::DeleteSiblings(_) | Machine::DeleteUnder(_) => "delete_restarted",

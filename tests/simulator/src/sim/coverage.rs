@@ -53,6 +53,7 @@ const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
 
 /// Required events in a run over all seeds.
 const REQUIRED: &[(&str, &[&str])] = &[
+    ("groups", &["ascending", "descending"]),
     (
         "operation",
         &[

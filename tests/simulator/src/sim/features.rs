@@ -1,10 +1,10 @@
 //! The features that a seed combines, and the rise of the feature level during a run.
 
-use super::Options;
 use super::operator::Trouble;
 use super::scenario::{Micros, Scenario};
 use super::server::State;
 use super::world::{Event, World, stream};
+use super::{Fault, Options};
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::ChangeId;
 use annulet_ring::metadata::features::Reports;
@@ -14,6 +14,8 @@ use rand_chacha::ChaCha8Rng;
 /// The random stream that completes scenarios. Any would work, but with this one nearly all seeds
 /// pinned by the fault tests keep the cluster that detects their fault.
 const COMPLETING: u64 = 53;
+/// The random stream that decides which buckets have key groups.
+const OF_GROUPS: u64 = 54;
 /// The time between two attempts to raise the feature level.
 const RAISE_EVERY_US: Micros = 150_000;
 
@@ -55,6 +57,14 @@ pub(super) fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
     }
     if options.bucket_moves {
         scenario.add_bucket_moves(&mut of_moves);
+    }
+    // The pinned seeds of deliberate faults keep their scenarios.
+    let mut of_groups = stream(seed, OF_GROUPS);
+    if of_groups.random_bool(0.25)
+        && !scenario.starts_a_level_behind
+        && options.fault == Fault::None
+    {
+        scenario.grouped_buckets = of_groups.random::<u32>() | of_groups.random::<u32>();
     }
     (scenario, options)
 }

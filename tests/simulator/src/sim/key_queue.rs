@@ -2,7 +2,7 @@
 
 use super::server::Return;
 use super::world::{Event, World};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::key_queue::Queue;
 use annulet_replica::key_queue::Answers;
@@ -10,19 +10,19 @@ use annulet_replica::key_queue::Answers;
 impl World {
     pub(crate) fn turn_requested(&mut self, server: usize, from: Return, asked: &Queue) {
         let at = &mut self.servers[server];
-        let hash = at.view.hash(asked.bucket, &asked.key);
-        let answers = at.turns.handle(hash, asked, from, self.now_us / 1_000);
-        self.answer_turns(server, (hash, asked.ticket), answers);
+        let key_id = at.view.key_id(asked.bucket, &asked.key);
+        let answers = at.turns.handle(key_id, asked, from, self.now_us / 1_000);
+        self.answer_turns(server, (key_id, asked.ticket), answers);
     }
 
-    pub(crate) fn turn_due(&mut self, server: usize, place: (KeyHash, OpId)) {
+    pub(crate) fn turn_due(&mut self, server: usize, place: (KeyId, OpId)) {
         let answers = self.servers[server]
             .turns
             .handle_timer(place.0, self.now_us / 1_000);
         self.answer_turns(server, place, answers);
     }
 
-    fn answer_turns(&mut self, server: usize, place: (KeyHash, OpId), answers: Answers<Return>) {
+    fn answer_turns(&mut self, server: usize, place: (KeyId, OpId), answers: Answers<Return>) {
         let epoch = self.servers[server].view.ordinal();
         for (from, answer) in answers {
             self.answer(server, from, epoch, vec![answer]);

@@ -128,6 +128,7 @@ impl World {
             budget_ms: 10_000,
             bulk: false,
             to: None,
+            groups: false,
             operations,
         };
         Some((codec::encode(&request).into(), Expected::Refusal(kind)))
@@ -158,6 +159,7 @@ impl World {
             budget_ms: 10_000,
             bulk: false,
             to: None,
+            groups: false,
             operations: vec![Operation::Unknown; operations],
         };
         (codec::encode(&request).into(), Expected::Failure(kind))

@@ -1,5 +1,7 @@
 //! Scans: a key that a scan omits must have had no value at some time during the scan.
 //!
+//! In a grouped bucket, most scans are of the group, in either direction and from any key.
+//!
 //! Some scans run in a session, as in the real client: the entries returned from a page are at
 //! least as new as the session's state, and update it. Outside `lww` buckets, an absent key only
 //! makes the session ask more replicas later, which is not checked here.
@@ -10,12 +12,13 @@ use super::histories::{Asked, OpKind};
 use super::levels::Needs;
 use super::strong::Ask;
 use super::workload::{Action, AppCall};
-use super::world::{Event, World, key_bytes};
+use super::world::{Event, GROUP_PREFIX, World, key_bytes};
 use annulet_coordinator::Error;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::read::ReadDone;
 use annulet_coordinator::scan::part::{Found, Part};
-use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation};
+use annulet_coordinator::scan::search::SearchDone;
+use annulet_coordinator::scan::{Order, PageLimits, ScanDone, ScanOperation, Selection};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, storage_key};
@@ -26,6 +29,16 @@ use rand::Rng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The page that a scan asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PageAsk {
+    partition: u32,
+    entries: u32,
+    order: Order,
+    /// In a group, the key after which the page starts.
+    start_after: Option<usize>,
+}
+
 /// The cursor at the start of a partition.
 fn start_cursor(view: &View, partition: u32) -> Bytes {
     let (from, _) = KeyHash::token_range(partition, view.table.partitions);
@@ -35,15 +48,23 @@ fn start_cursor(view: &View, partition: u32) -> Bytes {
     }
 }
 
-/// A page of this partition.
-fn scan(start: OpContext, partition: u32, entries: u32) -> Result<ScanOperation, Error> {
-    let after = start_cursor(&start.view, partition);
+fn scan(start: OpContext, page: PageAsk) -> Result<ScanOperation, Error> {
     let limits = PageLimits {
-        entries,
+        entries: page.entries,
         bytes: 10_000,
         value_bytes: 5_000,
     };
-    ScanOperation::new(start, after, limits)
+    if page.order == Order::Ring {
+        let after = start_cursor(&start.view, page.partition);
+        return ScanOperation::new(start, after, &Selection::default(), limits);
+    }
+    let selection = Selection {
+        prefix: GROUP_PREFIX.into(),
+        start_after: page.start_after.map(key_bytes),
+        reverse: page.order == Order::Descending,
+        resumes: None,
+    };
+    ScanOperation::new(start, Bytes::new(), &selection, limits)
 }
 
 fn key_of(found: &Found) -> &Bytes {
@@ -57,27 +78,62 @@ impl World {
     /// A scan of this key's partition. Scanning a partition without keys would test nothing.
     pub(crate) fn draw_scan(&mut self, view: &View, bucket: &Bucket, key: usize) -> Action {
         let hash = view.hash(bucket.number, &key_bytes(key));
-        Action::Scan {
+        let mut page = PageAsk {
             partition: hash.partition(view.table.partitions),
             entries: self.rng.random_range(1..4),
+            order: Order::Ring,
+            start_after: None,
+        };
+        if view.groups(bucket.number).is_some() && self.rng.random_bool(0.75) {
+            page.order = [Order::Ascending, Order::Descending][self.rng.random_range(0..2)];
+            page.start_after = self.rng.random_bool(0.3).then_some(key);
         }
+        Action::Scan(page)
     }
 
-    /// A page of this partition, in the client's session if that client scans in sessions.
+    /// A page, in the client's session if that client scans in sessions. The session may need a
+    /// search first.
     pub(crate) fn make_scan(
         &mut self,
         client: usize,
         start: OpContext,
-        partition: u32,
-        entries: u32,
+        page: PageAsk,
     ) -> Result<Machine, Error> {
-        let scan = scan(start, partition, entries)?;
-        let scan = if self.uses_session(client) {
-            scan.in_session(&self.steps.entry(client).or_default().memory)?
-        } else {
-            scan
+        let scan = scan(start, page)?;
+        if !self.uses_session(client) {
+            return Ok(Machine::Scan(scan));
+        }
+        let session = &self.steps.entry(client).or_default().memory;
+        match scan.search(session) {
+            Some(search) => Ok(Machine::Search(search)),
+            None => scan.in_session(session).map(Machine::Scan),
+        }
+    }
+
+    /// Gives the found keys to the session, and calls the scan again.
+    pub(crate) fn search_ends(
+        &mut self,
+        client: usize,
+        op: u64,
+        result: Result<SearchDone, Error>,
+    ) {
+        let found = match result {
+            Ok(found) => found,
+            Err(error) => return self.scan_ends(client, op, Err(error)),
         };
-        Ok(Machine::Scan(scan))
+        let Some((_, app_call)) = self.record_end(client, op) else {
+            return;
+        };
+        self.coverage.hit("groups", "searched");
+        let scanned = self.clients[client].operations[&op].scanned.clone();
+        let numbers = scanned.iter().map(|(number, _)| *number).chain([op]);
+        numbers.for_each(|number| self.forget_scanned(number));
+        let view = self.clients[client].core.view();
+        let hasher = view.hasher(app_call.bucket.number);
+        let session = &mut self.steps.entry(client).or_default().memory;
+        session.handle_search(hasher, found);
+        let app_call = Box::new(app_call);
+        self.schedule(0, Event::Follow { client, app_call });
     }
 
     fn uses_session(&self, client: usize) -> bool {
@@ -87,7 +143,7 @@ impl World {
     /// The effective consistency level. A scan in a session reads at least a quorum.
     pub(crate) fn level_in_session(&self, client: usize, action: &Action, level: Level) -> Level {
         match action {
-            Action::Scan { .. } if self.uses_session(client) => Level::Quorum,
+            Action::Scan(_) if self.uses_session(client) => Level::Quorum,
             _ => level,
         }
     }
@@ -97,13 +153,14 @@ impl World {
         &mut self,
         client: usize,
         bucket: &Bucket,
-        partition: u32,
+        page: PageAsk,
     ) -> Vec<(u64, usize)> {
         let view = Arc::clone(self.clients[client].core.view());
         let mut scanned = Vec::new();
         for key in 0..self.scenario.keys {
             let hash = view.hash(bucket.number, &key_bytes(key));
-            if hash.partition(view.table.partitions) == partition {
+            if page.order != Order::Ring || hash.partition(view.table.partitions) == page.partition
+            {
                 scanned.push((self.next_number(), key));
             }
         }
@@ -117,10 +174,10 @@ impl World {
         app_call: &AppCall,
         needs: Needs,
     ) -> Vec<(u64, usize)> {
-        let Action::Scan { partition, .. } = app_call.action else {
+        let Action::Scan(page) = app_call.action else {
             return Vec::new();
         };
-        let scanned = self.scanned(client, &app_call.bucket, partition);
+        let scanned = self.scanned(client, &app_call.bucket, page);
         for (number, key) in &scanned {
             let key = (app_call.bucket.number, *key);
             match app_call.bucket.mode {
@@ -133,7 +190,7 @@ impl World {
 
     /// Begins a scan of a strong bucket as the real client does.
     pub(crate) fn scan_strong(&mut self, client: usize, app_call: AppCall) {
-        let Action::Scan { partition, entries } = app_call.action else {
+        let Action::Scan(page) = app_call.action else {
             return;
         };
         let op = self.next_number();
@@ -146,7 +203,7 @@ impl World {
         let made = started.and_then(|start| {
             let name = start.op;
             let deadline_ms = start.deadline_ms;
-            let machine = self.make_scan(client, start, partition, entries)?;
+            let machine = self.make_scan(client, start, page)?;
             Ok((machine, name, deadline_ms))
         });
         let (machine, name, deadline_ms) = match made {
@@ -157,7 +214,7 @@ impl World {
             }
         };
         self.coverage.hit("strong call", "scan");
-        let scanned = self.scanned(client, &app_call.bucket, partition);
+        let scanned = self.scanned(client, &app_call.bucket, page);
         let process = (client as u64) << 32 | u64::from(self.clients[client].life);
         for (number, key) in &scanned {
             let key = (app_call.bucket.number, *key);
@@ -190,6 +247,11 @@ impl World {
         self.oracle.counted(op, self.answered(client, op));
         self.forget_scanned(op);
         self.coverage.hit("outcome", "scanned");
+        match done.order {
+            Order::Ring => {}
+            Order::Ascending => self.coverage.hit("groups", "ascending"),
+            Order::Descending => self.coverage.hit("groups", "descending"),
+        }
         let bucket = app_call.bucket.number;
         let view = Arc::clone(self.clients[client].core.view());
         let mut reached = Vec::new();
@@ -197,7 +259,8 @@ impl World {
             let bytes = key_bytes(key);
             let at = storage_key(view.hash(bucket, &bytes), bucket, &bytes);
             // After a split, a fully read token range may cover less than was requested.
-            let covered = done.cursor.as_ref().is_none_or(|cursor| at <= *cursor);
+            let is_after = |cursor: &Bytes| done.order.precedes(cursor, &at);
+            let covered = is_after(&done.after) && !done.cursor.as_ref().is_some_and(is_after);
             reached.extend(covered.then_some(key));
             let since = self.lists_epoch(client, (bucket, key));
             self.oracle.used_lists(number, since);
@@ -234,14 +297,10 @@ impl World {
         done: ScanDone,
         keys: &[usize],
     ) {
-        let Action::Scan { partition, .. } = app_call.action else {
-            return;
-        };
         let now = self.client_now(client);
         let heeds = self.uses_session(client);
         let core = &self.clients[client].core;
-        let after = start_cursor(core.view(), partition);
-        let mut part = Part::new(core.view(), after, done, core.judged_ms(now), false);
+        let mut part = Part::new(core.view(), done, core.judged_ms(now), false);
         let unread = |found: &&Found| matches!(found, Found::Unread(_));
         let before = part.iter().filter(unread).count();
         if heeds {
@@ -273,7 +332,10 @@ impl World {
         found: Option<&Found>,
     ) {
         let id = (app_call.bucket.number, key);
-        let hash = self.clients[client].core.view().hash(id.0, &key_bytes(key));
+        let hash = self.clients[client]
+            .core
+            .view()
+            .key_id(id.0, &key_bytes(key));
         let floor = self.session_floor(client, id, hash);
         if floor.known.is_some() {
             self.coverage.hit("scan", "known_key");

@@ -40,6 +40,8 @@ pub(crate) struct Scenario {
     pub(crate) shrinks_buckets: bool,
     /// Whether the run starts one feature level below the newest.
     pub(crate) starts_a_level_behind: bool,
+    /// A bit for the number of each bucket that has key groups.
+    pub(crate) grouped_buckets: u32,
     /// A few keys make a range as deep as a large one is.
     pub(crate) has_deep_ranges: bool,
     /// Flows take turns of a few records, as on a contended node.

@@ -6,7 +6,7 @@ use super::oracle::KeyId;
 use super::world::{World, key_bytes};
 use annulet_coordinator::session::Session;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, Token};
@@ -79,14 +79,19 @@ impl World {
     }
 
     /// The lower bound for the client's next read of this key.
-    pub(crate) fn session_floor(&mut self, client: usize, key: KeyId, hash: KeyHash) -> Floor {
+    pub(crate) fn session_floor(
+        &mut self,
+        client: usize,
+        key: KeyId,
+        key_id: hash::KeyId,
+    ) -> Floor {
         if !self.has_session(client) {
             return Floor::default();
         }
         let steps = self.steps.entry(client).or_default();
         let of = |writes: &BTreeMap<KeyId, BTreeSet<u64>>| writes.get(&key).cloned();
         Floor {
-            known: steps.memory.floor(hash).cloned(),
+            known: steps.memory.floor(key_id).cloned(),
             version: steps.versions.get(&key).copied(),
             live: of(&steps.live).unwrap_or_default(),
             gone: of(&steps.gone).unwrap_or_default(),
@@ -163,11 +168,12 @@ impl World {
         if there {
             let view = self.clients[client].core.view();
             let bytes = key_bytes(key.1);
-            let hash = view.hash(key.0, &bytes);
+            let hasher = view.hasher(key.0);
+            let key_id = hasher.id(&bytes);
             let steps = self.steps.entry(client).or_default();
             let settled = level == Level::Quorum;
-            steps.memory.observe(hash, known, settled);
-            steps.memory.place(hash, key.0, &bytes);
+            steps.memory.observe(key_id, known, settled);
+            steps.memory.place(key_id, hasher, &bytes);
         }
         there
     }

@@ -282,7 +282,7 @@ impl World {
         let what = history_entry(ask, &task);
         let deadline_us = self.at_mono(client, start.deadline_ms);
         let key = (app_call.bucket.number, app_call.key);
-        let floor = self.session_floor(client, key, start.hash);
+        let floor = self.session_floor(client, key, start.key_id);
         let mut machine = self.strong_machine(ask, start, task)?;
         if matches!(ask, Ask::Look { .. } | Ask::Commit { .. }) {
             machine = machine.in_update();

@@ -2,6 +2,7 @@
 
 use super::client::{Machine, Running};
 use super::levels::{Needs, Side};
+use super::scans::PageAsk;
 use super::sessions::Floor;
 use super::strong::{Ask, is_strong};
 use super::world::{Event, VALUE_BYTES_MAX, World, key_bytes};
@@ -45,11 +46,8 @@ pub(crate) enum Action {
     Touch {
         ttl_ms: Option<u64>,
     },
-    /// A scan of this partition.
-    Scan {
-        partition: u32,
-        entries: u32,
-    },
+    /// A scan of one page.
+    Scan(PageAsk),
     /// An operation on a `strong` bucket.
     Strong(Ask),
 }
@@ -201,7 +199,7 @@ impl World {
         if let Action::Strong(ask) = app_call.action.clone() {
             return self.call_strong(client, app_call, &ask);
         }
-        if let (Action::Scan { .. }, Mode::Strong) = (&app_call.action, app_call.bucket.mode) {
+        if let (Action::Scan(_), Mode::Strong) = (&app_call.action, app_call.bucket.mode) {
             return self.scan_strong(client, app_call);
         }
         let op = self.next_number();
@@ -210,7 +208,7 @@ impl World {
             .line(now_us, || format!("c{client} op{op} calls {app_call:?}"));
         let now = self.client_now(client);
         let (side, needs_side) = match app_call.action {
-            Action::Get | Action::Exists | Action::Scan { .. } => (quorum::Side::Read, Side::Read),
+            Action::Get | Action::Exists | Action::Scan(_) => (quorum::Side::Read, Side::Read),
             _ => (quorum::Side::Write, Side::Write),
         };
         let call = Call {
@@ -221,7 +219,7 @@ impl World {
         };
         let core = &mut self.clients[client].core;
         let started = match app_call.action {
-            Action::Scan { .. } => {
+            Action::Scan(_) => {
                 core.begin_scan(now, call.bucket, app_call.level, app_call.timeout_ms)
             }
             _ => core.begin(now, side, call),
@@ -230,7 +228,7 @@ impl World {
         let key = (app_call.bucket.number, app_call.key);
         let mut floor = Floor::default();
         let made = started.and_then(|start| {
-            floor = self.session_floor(client, key, start.hash);
+            floor = self.session_floor(client, key, start.key_id);
             let deadline_us = self.at_mono(client, start.deadline_ms);
             let machine = self.make(client, &floor, &app_call, start, op)?;
             Ok((machine, deadline_us))
@@ -277,8 +275,8 @@ impl World {
         start: annulet_coordinator::client::OpContext,
         op: u64,
     ) -> Result<Machine, Error> {
-        if let Action::Scan { partition, entries } = app_call.action {
-            return self.make_scan(client, start, partition, entries);
+        if let Action::Scan(page) = app_call.action {
+            return self.make_scan(client, start, page);
         }
         if app_call.bucket.mode == Mode::Siblings {
             return self.make_of_siblings(client, floor, app_call, start, op);
@@ -306,14 +304,14 @@ impl World {
             };
             let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now) + ttl);
             let write = WriteOperation::new(start.clone(), origin, value, expires);
-            let write = write.inspect_err(|_| core.clock.withdraw(start.hash, start.op.sequence));
+            let write = write.inspect_err(|_| core.clock.withdraw(start.key_id, start.op.sequence));
             write.map(Machine::Write)
         };
         let level = start.level;
         let machine = match app_call.action {
             Action::Get => read(start, false).map(Machine::Get),
             Action::Exists => read(start, true).map(Machine::Exists),
-            Action::Delete | Action::Scan { .. } | Action::Strong(_) => write(None, None),
+            Action::Delete | Action::Scan(_) | Action::Strong(_) => write(None, None),
             Action::Touch { ttl_ms } => {
                 let now_ms = core.clock.corrected_ms(now);
                 let at_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
@@ -361,7 +359,7 @@ impl World {
             Action::Exists => "exists",
             Action::Delete => "delete",
             Action::Touch { .. } => "touch",
-            Action::Scan { .. } => "scan",
+            Action::Scan(_) => "scan",
             Action::Put { bytes, .. } if bytes > 4096 => "large_put",
             Action::Put {
                 ttl_ms: Some(_), ..

@@ -24,7 +24,8 @@ use super::{Options, Report, VARIANT, Violation};
 use annulet_coordinator::client::IN_A_ROW;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::features;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::group::{BucketGroups, GROUP_BYTES_DEFAULT};
+use annulet_protocol::hash;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::level::Level;
@@ -66,7 +67,7 @@ pub(crate) enum Event {
     },
     TurnDue {
         server: usize,
-        place: (KeyHash, OpId),
+        place: (hash::KeyId, OpId),
     },
     SyncDue {
         server: usize,
@@ -525,6 +526,9 @@ const KEYS: [&str; 10] = [
     "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8", "lock",
 ];
 
+/// In a grouped bucket, all keys but the lock's are in the group of this prefix.
+pub(crate) const GROUP_PREFIX: &str = "key ";
+
 pub(crate) fn key_bytes(key: usize) -> Bytes {
     Bytes::from_static(KEYS[key].as_bytes())
 }
@@ -612,6 +616,15 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
     let mut view = plan.view().expect("a valid plan");
     let level = features::SUPPORTED - u32::from(scenario.starts_a_level_behind);
     view.tip.features.set_level(level);
+    let is_grouped = |number: &u32| scenario.grouped_buckets >> number & 1 == 1;
+    for number in (0..u32::BITS).filter(is_grouped) {
+        let groups = view.bucket(number).map(|_| BucketGroups {
+            number,
+            separator: ' ',
+            max_bytes: GROUP_BYTES_DEFAULT,
+        });
+        view.tip.features.set_groups(number, groups);
+    }
     if options.size_limits {
         super::size_limit::set_limits(&mut view);
     }

@@ -43,6 +43,7 @@ pub mod wal;
 pub mod wire;
 
 use annulet::{Client, Config, ConnectOptions, Profile};
+use annulet_protocol::features::SUPPORTED;
 use node::Node;
 use relay::Relay;
 use std::path::{Path, PathBuf};
@@ -147,13 +148,22 @@ impl Cluster {
     }
 
     /// Starts all nodes and waits until each serves requests. A new node must first hear from
-    /// half of its peers, which is impossible once a test has isolated it.
+    /// half of its peers, which is impossible once a test has isolated it. The feature level has
+    /// then risen, so no epoch follows by itself.
     pub async fn start_all(&mut self) {
         self.begin_all().await;
         let client = self.client().await;
         calls::until("all nodes serve requests", async || {
             let members = client.members().await;
             members.iter().all(|m| matches!(m.state, "up" | "full"))
+        })
+        .await;
+        calls::until("all nodes are at the highest feature level", async || {
+            let level = client.feature_status().await.level;
+            let epoch = client.view().epoch;
+            let members = client.members().await.into_iter();
+            let mut reports = members.filter_map(|member| member.report);
+            level == SUPPORTED && reports.all(|report| report.epoch >= epoch)
         })
         .await;
     }

@@ -407,16 +407,21 @@ impl Runner<'_> {
             level: text(step, "level"),
             timeout_ms: float(step, "timeout_ms"),
             prefix: step.get("prefix").map(|prefix| self.key(step, prefix)),
+            start_after: step.get("start_after").map(|key| self.key(step, key)),
+            reverse: flag(step, "reverse"),
+            limit: step["limit"].as_i64(),
         })?;
         let pages = step["pages"].as_u64().unwrap_or(u64::MAX);
         let mut found = Vec::new();
         let mut cursor = Item::None;
         for seen in 0..pages {
-            let Some(page) = wait(scan.next_page(seen))?.page else {
-                break;
-            };
+            let next = wait(scan.next_page(seen))?;
+            let page = next.page.unwrap_or_default();
             found.extend(page.entries);
             cursor = page.cursor.map_or(Item::None, Item::Text);
+            if next.is_last {
+                break;
+            }
         }
         let wrong = |why: String| Error::new(ErrorKind::Internal, why);
         if let Some(count) = step["count"].as_u64()
@@ -424,18 +429,19 @@ impl Runner<'_> {
         {
             return Err(wrong(format!("{} keys", found.len())));
         }
-        let mut keys: Vec<_> = found.iter().map(|entry| entry.key.clone()).collect();
-        keys.sort();
+        if !flag(step, "ordered") {
+            found.sort_by(|one, other| one.key.cmp(&other.key));
+        }
+        let keys: Vec<_> = found.iter().map(|entry| entry.key.clone()).collect();
         if step["keys"].is_array() && keys != self.keys(step) {
             return Err(wrong(format!("keys {keys:?}")));
         }
         let is_unmerged = |entry: &&ScanEntry| entry.value.is_some() && !entry.is_merged;
         let unmerged = found.iter().filter(is_unmerged).count();
         let values = found.into_iter().map(|entry| (entry.key, entry.value));
-        let mut values: Vec<_> = values
+        let values: Vec<_> = values
             .filter_map(|(key, value)| Some((key, value?)))
             .collect();
-        values.sort();
         if step["entries"].is_array() && values != self.entries(step) {
             return Err(wrong(format!("entries {values:?}")));
         }
@@ -463,6 +469,8 @@ impl Runner<'_> {
                     grace_ms: float(step, "grace_ms"),
                     max_bytes: float(step, "max_bytes"),
                     evict: step["evict"].as_bool(),
+                    group_by: owned("group_by"),
+                    group_max_bytes: float(step, "group_max_bytes"),
                     cache: float(step, "cache"),
                     if_absent: flag(step, "if_absent"),
                     regions,
@@ -477,6 +485,8 @@ impl Runner<'_> {
                     grace_ms: float(step, "grace_ms"),
                     max_bytes: float(step, "max_bytes"),
                     evict: step["evict"].as_bool(),
+                    group_by: owned("group_by"),
+                    group_max_bytes: float(step, "group_max_bytes"),
                     regions,
                 };
                 self.policy_shown(step, wait(client.set_bucket(name, changes))?)

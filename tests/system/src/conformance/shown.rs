@@ -78,6 +78,8 @@ impl From<BucketPolicy> for Shown {
             ("grace_ms", Item::Number(bucket.grace_ms)),
             ("max_bytes", number(bucket.max_bytes)),
             ("evict", Item::Flag(bucket.evict)),
+            ("group_by", bucket.group_by.map_or(Item::None, Item::Text)),
+            ("group_max_bytes", number(bucket.group_max_bytes)),
             ("regions", names(bucket.regions)),
             ("merge", bucket.merge.map_or(Item::None, Item::Text)),
         ]))

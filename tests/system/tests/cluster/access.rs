@@ -126,6 +126,7 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
         budget_ms: 20_000,
         bulk: false,
         to: None,
+        groups: true,
         operations,
     };
     match call(at, Some(name), "POST", "/v1/ops", &codec::encode(&request)).await {

@@ -1,7 +1,8 @@
-//! A differential backup stays small and exact, whatever maintenance has done since its base.
+//! A differential backup stays small and exact, whatever maintenance has done since its base, and
+//! a restore checks the cluster's feature level.
 
 use super::members::until_balanced;
-use annulet::admin::MovePhase;
+use annulet::admin::{BucketSpec, MovePhase};
 use annulet::{Bucket, BucketOptions, Client, Mode, ScanOptions, Ttl};
 use annulet_tests::cluster::calls::{MOVES, until, until_within};
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -75,6 +76,37 @@ async fn check(cluster: &Cluster, name: &str, changed: u64) {
         );
         admin.delete_bucket(&copy).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_without_key_groups_refuses_their_restore_before_anything_is_written() {
+    let source = Cluster::start(1).await;
+    let admin = source.admin().await;
+    let spec = BucketSpec {
+        group_by: Some('/'),
+        ..BucketSpec::new(Mode::Lww)
+    };
+    let plain = BucketOptions::new(Mode::Lww);
+    admin.create_bucket("flat", &plain).await.unwrap();
+    admin.create_bucket_with("chats", &spec).await.unwrap();
+    put(&admin.bucket("flat"), 0..10, b"v").await;
+    source.run("backup saved --bucket flat --bucket chats");
+    let restore = format!("restore {}", source.directory().join("saved").display());
+
+    let mut target = Cluster::prepared(Options::servers(1));
+    let path = target.directory().join("cluster.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, format!("feature_level_max = 5\n{text}")).unwrap();
+    target.start_all().await;
+    let admin = target.admin().await;
+    let before = admin.buckets().await.unwrap();
+    let (code, text) = target.cli(&restore);
+    assert_eq!(code, Some(2), "{text}");
+    assert!(text.contains("require feature level 6"), "{text}");
+    assert!(text.contains("--exclude-bucket chats"), "{text}");
+    assert_eq!(admin.buckets().await.unwrap(), before);
+    target.run(&format!("{restore} --exclude-bucket chats"));
+    assert_eq!(rows(&admin, "flat").await.len(), 10);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 use annulet::admin::BucketSpec;
 use annulet::{BucketChanges, BucketOptions, Client, Error, ErrorKind, Level, Mode, Outcome};
 use annulet::{Profile, Ttl};
-use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::features::{MINIMUM, SUPPORTED};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -11,8 +11,6 @@ use std::time::Duration;
 
 /// The number of buckets in the cluster file. They are numbered from 1.
 const FILE_BUCKETS: u32 = 4;
-/// The epoch that raises the feature level of a new cluster.
-const RAISED: u64 = 2;
 
 fn lww() -> BucketOptions {
     BucketOptions::new(Mode::Lww)
@@ -64,6 +62,7 @@ async fn bucket_is_usable_after_a_create_conflict_despite_a_recent_lookup_miss()
 async fn bucket_creation_change_and_deletion_reach_other_clients() {
     let cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
+    let raised = admin.view().epoch;
     let other = cluster.client().await;
     let made = admin.create_bucket("carts", &lww()).await.unwrap();
     assert_eq!((made.number, made.replicas), (FILE_BUCKETS + 1, 3));
@@ -117,7 +116,7 @@ async fn bucket_creation_change_and_deletion_reach_other_clients() {
         names(&other).await,
         ["default", "async", "single", "strong", "carts"]
     );
-    all_at(&cluster, RAISED + 4).await;
+    all_at(&cluster, raised + 4).await;
 }
 
 /// Counts the full views that the nodes have sent.
@@ -198,6 +197,7 @@ async fn unauthorized_conflicting_and_invalid_bucket_changes_are_rejected() {
 async fn restarted_node_catches_up_and_bucket_changes_need_a_majority() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
+    let raised = admin.view().epoch;
     cluster.kill(2);
     for number in 0..20 {
         let made = admin.create_bucket(format!("b{number}"), &lww()).await;
@@ -213,7 +213,7 @@ async fn restarted_node_catches_up_and_bucket_changes_need_a_majority() {
             .is_ok()
     })
     .await;
-    all_at(&cluster, RAISED + 20).await;
+    all_at(&cluster, raised + 20).await;
     cluster.kill(0);
     cluster.kill(1);
     let error = admin.create_bucket("more", &lww()).await.unwrap_err();
@@ -233,6 +233,7 @@ async fn restarted_node_catches_up_and_bucket_changes_need_a_majority() {
 async fn restart_keeps_the_metadata_log_and_ignores_cluster_file_buckets() {
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
+    let raised = admin.view().epoch;
     admin.delete_bucket("single").await.unwrap();
     admin.create_bucket("carts", &lww()).await.unwrap();
     admin.bucket("carts").put("k", "v").await.unwrap();
@@ -251,7 +252,7 @@ async fn restart_keeps_the_metadata_log_and_ignores_cluster_file_buckets() {
         );
     }
     let client = cluster.client().await;
-    assert_eq!(client.view().epoch, RAISED + 2);
+    assert_eq!(client.view().epoch, raised + 2);
     assert_eq!(
         names(&client).await,
         ["default", "async", "strong", "carts"]
@@ -265,6 +266,7 @@ async fn restart_keeps_the_metadata_log_and_ignores_cluster_file_buckets() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bucket_creation_is_atomic_when_a_node_is_killed() {
     let mut cluster = Cluster::start(3).await;
+    let raised = epoch_at(&cluster, 0).await;
     let admin = cluster.admin().await;
     let warm = admin.create_bucket("warm", &lww()).await;
     warm.unwrap();
@@ -313,7 +315,7 @@ async fn bucket_creation_is_atomic_when_a_node_is_killed() {
         FILE_BUCKETS as usize + 1 + 12,
         "each bucket exists once"
     );
-    assert_eq!(epoch, RAISED + 1 + 12, "one epoch per bucket");
+    assert_eq!(epoch, raised + 1 + 12, "one epoch per bucket");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -426,7 +428,7 @@ async fn a_majority_reaches_the_level_whatever_the_cluster_file_says() {
     let bucket = admin.create_bucket("new", &short_lived).await.unwrap();
     assert_eq!(admin.view().grace_ms(bucket.number), 3_600_000);
     let status = admin.feature_status().await;
-    assert_eq!((status.level, status.holdouts), (SUPPORTED, Vec::new()));
+    assert_eq!((status.level, status.holdouts), (MINIMUM, Vec::new()));
     assert!(cluster.log(0).contains("`feature_level_max` cannot hold"));
 }
 
@@ -445,7 +447,9 @@ async fn a_grace_is_accepted_by_a_cluster_that_just_started_and_survives_restart
         let bucket = admin.set_bucket("default", &changes).await.unwrap();
         assert_eq!(admin.view().grace_ms(bucket.number), seconds * 1_000);
     }
-    all_at(&cluster, RAISED + 3).await;
+    let level = async || admin.feature_status().await.level;
+    until("the level has risen", async || level().await == SUPPORTED).await;
+    all_at(&cluster, admin.view().epoch).await;
     for node in 0..3 {
         cluster.kill(node);
     }

@@ -19,6 +19,9 @@ mod dns;
 mod example;
 mod gathered;
 mod gossip;
+mod group_limit;
+mod group_repair;
+mod groups;
 mod hints;
 #[cfg(target_os = "linux")]
 mod homes;

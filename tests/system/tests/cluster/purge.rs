@@ -208,6 +208,7 @@ async fn long_tier_late_hint_is_quarantined_and_resurrects_no_deleted_value() {
         budget_ms: 5_000,
         bulk: false,
         to: None,
+        groups: true,
         operations: vec![Operation::Hint(hint)],
     });
     let request = wire::http(

@@ -105,6 +105,7 @@ impl Fixture {
             budget_ms: 20_000,
             bulk: false,
             to: None,
+            groups: true,
             operations,
         });
         let request = wire::http("POST", "/v1/ops", codec::CONTENT_TYPE, body.len(), &body);

@@ -1,5 +1,6 @@
 //! The store for tower-sessions.
 
+use annulet::admin::BucketSpec;
 use annulet::tower_sessions::Store;
 use annulet::{BucketOptions, Mode};
 use annulet_tests::cluster::Cluster;
@@ -59,6 +60,24 @@ async fn an_lww_bucket_is_refused_with_the_command_for_a_strong_one() {
     let saved = Session::new(None, Arc::new(store), None).save().await;
     let message = saved.unwrap_err().to_string();
     assert!(message.contains("--mode strong"), "{message}");
+}
+
+#[tokio::test]
+async fn a_bucket_is_refused_if_its_separator_is_in_the_key_prefix() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.admin().await;
+    let save = async |name: &str, separator| {
+        let spec = BucketSpec {
+            group_by: Some(separator),
+            ..BucketSpec::new(Mode::Strong)
+        };
+        client.create_bucket_with(name, &spec).await.unwrap();
+        let store = Store::new(client.bucket(name));
+        Session::new(None, Arc::new(store), None).save().await
+    };
+    save("slash", '/').await.unwrap();
+    let message = save("colon", ':').await.unwrap_err().to_string();
+    assert!(message.contains("groups its keys by `:`"), "{message}");
 }
 
 async fn check_login_after_flush(store: &Store) {

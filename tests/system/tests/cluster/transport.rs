@@ -40,6 +40,7 @@ fn read(key: &'static str) -> Vec<u8> {
         budget_ms: 20_000,
         bulk: false,
         to: None,
+        groups: true,
         operations: vec![Operation::Read(Read::new(1, key.into()))],
     })
 }

@@ -1,20 +1,20 @@
-//! Reads the keys of a span in the order of their hashes, without the values that the base has.
+//! Reads the keys of a span in ring order, without the values that the base has.
 //!
 //! A differential backup scans only the keys, and reads each changed value singly. That costs
 //! three times as much as a scanned value, so it scans the values once most keys have changed.
 
+use super::known::{Known, RecordIndex};
 use crate::clock;
 use crate::failure::Failure;
 use crate::pages::Pages;
 use crate::retry;
 use crate::transfer::backup::span::Span;
-use crate::transfer::backup::tags::{Tag, tag};
 use annulet::{Bucket, BucketPolicy, Client, ReadOptions, ScanEntry, ScanOptions};
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use std::cell::Cell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub(super) struct Reader<'a> {
@@ -27,21 +27,15 @@ pub(super) struct Reader<'a> {
     scans_values: bool,
     known: Option<Known<'a>>,
     /// The rest of the last page.
-    scanned: VecDeque<ScanEntry>,
+    scanned: VecDeque<Scanned>,
     ready: VecDeque<(u64, Item)>,
 }
 
-/// The records of a chunk of the base.
-pub(super) struct Known<'a> {
-    pub(super) positions: HashMap<Tag, usize>,
-    pub(super) mean_bytes: u64,
-    /// Shared by the readers of a bucket.
-    pub(super) mostly_changed: &'a Cell<bool>,
-}
+/// An entry, and its record in the base if it is unchanged.
+type Scanned = (ScanEntry, Option<RecordIndex>);
 
 pub(super) enum Item {
-    /// The position of an unchanged record in the base's chunk.
-    Kept(usize),
+    Kept(RecordIndex),
     Read(ScanEntry),
 }
 
@@ -77,7 +71,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The hash of the next item, or `None` at the end. `say` reports retries.
+    /// The position of the next item, or `None` at the end. `say` reports retries.
     pub(super) async fn peek(
         &mut self,
         pace: &Pace,
@@ -90,20 +84,16 @@ impl<'a> Reader<'a> {
                     None => return Ok(None),
                 }
             }
-            let items = match &self.known {
-                Some(known) if !self.scans_values => {
-                    let (count, items) = self.compare(known, &say).await?;
-                    self.scanned.drain(..count);
-                    items
-                }
-                known => {
-                    let item = |entry: ScanEntry| {
-                        let position = known.as_ref().and_then(|known| known.position(&entry));
-                        let key = entry.key.clone();
-                        (key, position.map_or(Item::Read(entry), Item::Kept))
-                    };
-                    self.scanned.drain(..).map(item).collect()
-                }
+            let items = if self.scans_values {
+                let item = |(entry, kept): Scanned| {
+                    let key = entry.key.clone();
+                    (key, kept.map_or(Item::Read(entry), Item::Kept))
+                };
+                self.scanned.drain(..).map(item).collect()
+            } else {
+                let (count, items) = self.read_changed(&say).await?;
+                self.scanned.drain(..count);
+                items
             };
             // Scans find a bucket by its name, which may have passed to a new bucket.
             let view = self.client.view();
@@ -122,40 +112,56 @@ impl<'a> Reader<'a> {
         self.ready.pop_front().map(|(_, item)| item)
     }
 
-    async fn next_page(&mut self, say: &impl Fn(&str)) -> Result<Option<Vec<ScanEntry>>, Failure> {
+    async fn next_page(&mut self, say: &impl Fn(&str)) -> Result<Option<Vec<Scanned>>, Failure> {
         let cursor = self.pages.cursor().map(str::to_owned);
-        let mut page = self.pages.next(say).await?;
+        let mut page = self.compare_page(say).await?;
         if let Some(known) = self.known.as_ref().filter(|_| !self.scans_values)
-            && (page.as_ref()).is_some_and(|page| known.lacks_most(&page.entries))
+            && page.as_deref().is_some_and(is_mostly_changed)
         {
-            known.mostly_changed.set(true);
+            // A page is a fair sample of its bucket, unless it may be of one group.
+            let is_plain = self.client.view().groups(self.number).is_none();
+            known.mostly_changed.set(is_plain);
             self.scans_values = true;
             self.pages = scan(&self.bucket, &self.options, cursor, self.span, true)?;
-            page = self.pages.next(say).await?;
+            page = self.compare_page(say).await?;
         }
-        Ok(page.map(|page| page.entries))
+        Ok(page)
     }
 
-    /// Looks up the next scanned keys in the base, and reads those that it lacks. Returns the
-    /// number of keys, and the items of those that still exist.
-    async fn compare(
+    /// Scans a page, and looks its keys up in the base.
+    async fn compare_page(&mut self, say: &impl Fn(&str)) -> Result<Option<Vec<Scanned>>, Failure> {
+        let Some(page) = self.pages.next(say).await? else {
+            return Ok(None);
+        };
+        let mut scanned = Vec::with_capacity(page.entries.len());
+        for entry in page.entries {
+            let kept = match &mut self.known {
+                Some(known) => known.find(&entry).await,
+                None => None,
+            };
+            scanned.push((entry, kept));
+        }
+        Ok(Some(scanned))
+    }
+
+    /// Reads the values that the base lacks among the next scanned keys. Returns the number of
+    /// keys, and the items of those that still exist.
+    async fn read_changed(
         &self,
-        known: &Known<'_>,
         say: &impl Fn(&str),
     ) -> Result<(usize, Vec<(Bytes, Item)>), Failure> {
         let value_bytes_max = self.client.view().value_bytes_max as usize;
         let mut reads_left = (READ_BYTES_MAX / value_bytes_max.max(1)).clamp(4, 256);
         let mut items = Vec::new();
-        for entry in &self.scanned {
-            let position = known.position(entry);
+        for (entry, kept) in &self.scanned {
             items.push(async move {
-                let item = match position {
-                    Some(position) => Some(Item::Kept(position)),
+                let item = match kept {
+                    Some(record) => Some(Item::Kept(*record)),
                     None => self.read(entry, say).await?.map(Item::Read),
                 };
                 Ok::<_, Failure>(item.map(|item| (entry.key.clone(), item)))
             });
-            reads_left -= usize::from(position.is_none());
+            reads_left -= usize::from(kept.is_none());
             if reads_left == 0 {
                 break;
             }
@@ -190,16 +196,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-impl Known<'_> {
-    fn position(&self, entry: &ScanEntry) -> Option<usize> {
-        self.positions.get(&tag(entry)).copied()
-    }
-
-    fn lacks_most(&self, entries: &[ScanEntry]) -> bool {
-        let sample = entries.iter().take(SAMPLE_KEYS);
-        let changed = sample.filter(|entry| self.position(entry).is_none());
-        changed.count() > SAMPLE_KEYS / 2
-    }
+fn is_mostly_changed(page: &[Scanned]) -> bool {
+    let changed = page.iter().filter(|(_, kept)| kept.is_none());
+    changed.count() > SAMPLE_KEYS_MIN.max(page.len()) / 2
 }
 
 fn scan(
@@ -241,7 +240,7 @@ impl Pace {
 
 /// What the concurrent reads of changed keys may return, if every value has the maximum size.
 const READ_BYTES_MAX: usize = 128 << 20;
-/// The keys of a page that decide whether most have changed. Hash order makes them a fair sample.
-const SAMPLE_KEYS: usize = 128;
+/// A shorter page counts as this long, so that a few changed keys are never the majority.
+const SAMPLE_KEYS_MIN: usize = 128;
 /// How much unused time a reader may make up for.
 const BURST: Duration = Duration::from_secs(1);

@@ -2,31 +2,36 @@
 //!
 //! One scan fills a bucket's first chunk, which is all that a small bucket needs. The rest of a
 //! larger bucket is split into ranges that are scanned in parallel. In a differential backup, each
-//! chunk of the base is a range.
+//! span of the base is a range.
+//!
+//! A span and its receipt always end between two positions on the ring, because a place inside a
+//! group could only be named by a key. The chunks of a large group therefore share one span.
 
 use super::Job;
-use super::reader::{Item, Known, Pace, Reader};
+use super::known::{Known, TagFiles};
+use super::reader::{Item, Pace, Reader};
 use super::start::Run;
 use crate::failure::Failure;
 use crate::output;
 use crate::progress::Progress;
 use crate::transfer::backup::base::Base;
-use crate::transfer::backup::chunk::{Builder, Chunk, Record};
+use crate::transfer::backup::chunk::{Builder, Chunk, File, Record};
 use crate::transfer::backup::manifest::Policy;
 use crate::transfer::backup::receipts::{Receipt, Start};
 use crate::transfer::backup::span::{Span, separator};
-use crate::transfer::backup::store::Store;
 use crate::transfer::backup::tags::{self, Bitmap};
 use crate::transfer::backup::{RESUME, compute, now_ms};
 use annulet::{BucketPolicy, Level, ReadOptions};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 struct Scan<'a> {
     job: &'a Job<'a>,
     run: &'a Run,
     base: Option<&'a Base>,
+    /// The chunks of the base in ring order, by bucket number.
+    base_parts: HashMap<u32, Vec<(&'a Policy, &'a Chunk)>>,
     pace: Pace,
     progress: Progress,
     /// Each bucket's share of the progress bar, by bucket number.
@@ -44,8 +49,27 @@ struct Scan<'a> {
 struct Range<'a> {
     bucket: &'a BucketPolicy,
     span: Span,
-    /// The only chunk of the base that has keys in the span.
-    base: Option<(&'a Policy, &'a Chunk)>,
+    /// The chunks of the base that have keys in the span. They have one span themselves.
+    base: &'a [(&'a Policy, &'a Chunk)],
+}
+
+/// The keys that one receipt will cover.
+#[derive(Default)]
+struct Draft {
+    /// The chunks that are already written.
+    chunks: Vec<Chunk>,
+    builder: Builder,
+    /// The kept records, by the index of their chunk in [`Range::base`].
+    kept: BTreeMap<usize, Bitmap>,
+    /// The position of the latest key.
+    last: u64,
+}
+
+/// Where a chunk has ended.
+enum Cut {
+    InsideGroup,
+    /// With the position after it, unless the range has ended.
+    BetweenPositions(Option<u64>),
 }
 
 /// The chunks of each bucket, by its number. Those of a deleted bucket are incomplete, and a cache
@@ -66,6 +90,7 @@ pub(super) async fn run(
         job,
         run,
         base,
+        base_parts: base.map(Base::parts).unwrap_or_default(),
         pace: Pace::new(job.args.rate),
         progress: Progress::start("keys", Some(weights.values().sum()), job.json),
         weights,
@@ -121,34 +146,27 @@ impl<'a> Scan<'a> {
     ) -> Result<(Option<Receipt>, Vec<Range<'a>>), Failure> {
         let span = self.job.span();
         let range = |span, base| Range { bucket, span, base };
-        let saved = self
-            .base
-            .iter()
-            .flat_map(|base| &base.backup.contents.buckets);
-        let saved = saved.filter(|saved| saved.number == Some(bucket.number));
-        let mut parts: Vec<_> = saved.flat_map(|saved| saved.parts()).collect();
-        if !parts.is_empty() {
-            parts.sort_by_key(|(_, chunk)| chunk.position());
-            let starts: Vec<_> = parts.iter().map(|(_, chunk)| chunk.position()).collect();
-            let ranges = divide(span, &starts).zip(parts);
-            return Ok((
-                None,
-                ranges.map(|(span, part)| range(span, Some(part))).collect(),
-            ));
+        let parts = self.base_parts.get(&bucket.number);
+        if let Some(parts) = parts.filter(|parts| !parts.is_empty()) {
+            let spans = parts.chunk_by(|(_, one), (_, next)| one.position() == next.position());
+            let starts: Vec<_> = spans.clone().map(|parts| parts[0].1.position()).collect();
+            let ranges = divide(span, &starts).zip(spans);
+            let ranges = ranges.map(|(span, parts)| range(span, parts));
+            return Ok((None, ranges.collect()));
         }
-        let first = self.next_chunk(range(span, None), &mut None).await?;
+        let first = self.next_span(range(span, &[]), &mut None).await?;
         let next = first.as_ref().and_then(|first| first.next);
         let rest = next.map(|next| split(span, next)).unwrap_or_default();
         Ok((
             first,
-            rest.into_iter().map(|span| range(span, None)).collect(),
+            rest.into_iter().map(|span| range(span, &[])).collect(),
         ))
     }
 
     async fn save_range(&'a self, mut range: Range<'a>) -> Result<(u32, Vec<Chunk>), Failure> {
         let mut chunks = Vec::new();
         let mut reader = None;
-        while let Some(receipt) = self.next_chunk(range, &mut reader).await? {
+        while let Some(receipt) = self.next_span(range, &mut reader).await? {
             chunks.extend(receipt.chunks);
             let Some(next) = receipt.next else { break };
             range.span.first = next;
@@ -156,9 +174,10 @@ impl<'a> Scan<'a> {
         Ok((range.bucket.number, chunks))
     }
 
-    /// Saves the first chunk of a range, unless an earlier run has. `reader` is at the start of the
-    /// range, if there is one. Returns `None` if the bucket is left out.
-    async fn next_chunk(
+    /// Saves the first chunk of a range and the rest of its last group, unless an earlier run has.
+    /// `reader` is at the start of the range, if there is one. Returns `None` if the bucket is left
+    /// out.
+    async fn next_span(
         &'a self,
         range: Range<'a>,
         reader: &mut Option<Reader<'a>>,
@@ -181,33 +200,47 @@ impl<'a> Scan<'a> {
             Some(reader) => reader,
             None => reader.insert(self.reader(range).await?),
         };
-        let (builder, kept, next) = match self.fill(range, reader).await {
-            Ok(filled) => filled,
-            Err(failure) => {
-                let view = self.job.client.newest_view().await;
-                if view.is_ok_and(|view| view.had_bucket(number)) {
-                    return Ok(None);
-                }
-                let failure = self.explain(failure, range.bucket);
-                if !(failure.is_retryable() && self.is_dispensable(number)) {
-                    return Err(failure);
-                }
-                self.unreadable.borrow_mut().insert(number, failure);
-                return Ok(None);
+        let mut draft = Draft {
+            last: range.span.first,
+            ..Draft::default()
+        };
+        let next = loop {
+            let cut = match self.fill(range, reader, &mut draft).await {
+                Ok(cut) => cut,
+                Err(failure) => return self.leave_out(range.bucket, failure).await.map(|()| None),
+            };
+            self.write_chunk(range, &mut draft).await?;
+            if let Cut::BetweenPositions(next) = cut {
+                break next;
             }
         };
         let last = next.map_or(range.span.last, |next| next - 1);
         let span = Span { last, ..range.span };
         let receipt = Receipt {
             start,
-            chunks: self.write(Range { span, ..range }, builder, kept).await?,
+            chunks: self.finish(Range { span, ..range }, draft).await?,
             finished_at_ms: now_ms(),
             level: self.job.level(range.bucket),
             next,
         };
-        receipt.write(&self.run.store).await?;
+        let is_grouped = self.is_grouped(range.bucket);
+        receipt.write(&self.run.store, is_grouped).await?;
         self.advance(&receipt, receipt.chunks.iter().map(Chunk::saved_keys).sum());
         Ok(Some(receipt))
+    }
+
+    /// Fails unless the bucket that could not be read is deleted or dispensable.
+    async fn leave_out(&self, bucket: &BucketPolicy, failure: Failure) -> Result<(), Failure> {
+        let view = self.job.client.newest_view().await;
+        if view.is_ok_and(|view| view.had_bucket(bucket.number)) {
+            return Ok(());
+        }
+        let failure = self.explain(failure, bucket);
+        if !(failure.is_retryable() && self.is_dispensable(bucket.number)) {
+            return Err(failure);
+        }
+        self.unreadable.borrow_mut().insert(bucket.number, failure);
+        Ok(())
     }
 
     async fn reader(&'a self, range: Range<'a>) -> Result<Reader<'a>, Failure> {
@@ -217,33 +250,19 @@ impl<'a> Scan<'a> {
             ..ReadOptions::default()
         };
         let mut known = None;
-        if let Some((base, (policy, chunk))) = self.base.zip(range.base) {
-            match self.known(base, range.bucket, policy, chunk).await {
-                Ok(found) => known = Some(found),
-                Err(failure) => (self.job).warn(format!("{failure}; its keys are saved in full")),
-            }
+        if let Some(base) = self.base {
+            let files = TagFiles {
+                job: self.job,
+                base,
+                parts: range.base,
+            };
+            known = Known::load(files, &self.mostly_changed[&range.bucket.number]).await;
         }
         Reader::new(self.job.client, range.bucket, range.span, options, known)
     }
 
-    async fn known(
-        &self,
-        base: &Base,
-        bucket: &BucketPolicy,
-        policy: &Policy,
-        chunk: &Chunk,
-    ) -> Result<Known<'_>, Failure> {
-        let file = base.backup.data_file(chunk);
-        let (store, file) = (Store::open(file.directory()?)?, file.listed);
-        if store.size(&file.name).await? != Some(file.bytes) {
-            return Err(store.corrupt(&file.name, "the file is missing or truncated"));
-        }
-        let tags = base.backup.tags(policy, chunk).await;
-        Ok(Known {
-            positions: tags::positions(&tags.map_err(|fault| fault.failure)?),
-            mean_bytes: chunk.bytes / chunk.keys.max(1),
-            mostly_changed: &self.mostly_changed[&bucket.number],
-        })
+    fn is_grouped(&self, bucket: &BucketPolicy) -> bool {
+        self.job.client.view().groups(bucket.number).is_some()
     }
 
     /// Whether a bucket is a cache that the user has not asked for by name.
@@ -252,24 +271,27 @@ impl<'a> Scan<'a> {
         limit.is_some_and(|limit| limit.evict) && self.job.transfer.selection.buckets.is_empty()
     }
 
-    /// Fills a chunk. Also returns the position after it, unless the range has ended.
+    /// Fills the next chunk of a draft.
     async fn fill(
         &self,
         range: Range<'_>,
         reader: &mut Reader<'_>,
-    ) -> Result<(Builder, Bitmap, Option<u64>), Failure> {
+        draft: &mut Draft,
+    ) -> Result<Cut, Failure> {
         let limit = self.job.client.view().value_bytes_max as usize;
         let name = output::readable(range.bucket.name.as_bytes());
         let say = |text: &str| self.progress.say(&format!("{text} (bucket {name})"));
-        let (mut builder, mut kept) = (Builder::default(), Bitmap::default());
-        let mut last = range.span.first;
+        let is_grouped = self.is_grouped(range.bucket);
         while let Some(hash) = reader.peek(&self.pace, say).await? {
-            if builder.is_full() && hash > last {
-                return Ok((builder, kept, Some(separator(last, hash))));
+            if hash > draft.last && (draft.builder.is_full() || !draft.chunks.is_empty()) {
+                return Ok(Cut::BetweenPositions(Some(separator(draft.last, hash))));
             }
-            last = hash;
+            if is_grouped && draft.builder.is_overfull() {
+                return Ok(Cut::InsideGroup);
+            }
+            draft.last = hash;
             match reader.pop() {
-                Some(Item::Kept(position)) => kept.set(position),
+                Some(Item::Kept(at)) => draft.kept.entry(at.chunk).or_default().set(at.record),
                 Some(Item::Read(entry)) => {
                     let record = Record::of(&entry, limit);
                     if !record.fits(limit) {
@@ -279,39 +301,48 @@ impl<'a> Scan<'a> {
                             record.describe()
                         ));
                     }
-                    builder.push(&record, self.base.is_none().then(|| tags::tag(&entry)));
+                    let tag = self.base.is_none().then(|| tags::tag(&entry));
+                    draft.builder.push(&record, tag);
                 }
                 None => {}
             }
         }
-        Ok((builder, kept, None))
+        Ok(Cut::BetweenPositions(None))
     }
 
-    /// Writes the files for a scanned range, and returns its entries in the manifest.
-    async fn write(
-        &self,
-        range: Range<'_>,
-        builder: Builder,
-        kept: Bitmap,
-    ) -> Result<Vec<Chunk>, Failure> {
-        let failed = |why| Failure::failed(format!("cannot encode a chunk: {why}"));
-        let (mut chunks, mut files) = (Vec::new(), Vec::new());
-        if !builder.is_empty() {
-            let (span, recipients) = (range.span, self.run.header.recipients.clone());
-            let finished = compute(move || builder.finish(span, &recipients)).await?;
-            let (chunk, stored) = finished.map_err(failed)?;
-            chunks.push(chunk);
-            files.extend(stored);
+    /// Writes the chunk that a draft has filled, if it has any keys.
+    async fn write_chunk(&self, range: Range<'_>, draft: &mut Draft) -> Result<(), Failure> {
+        let builder = std::mem::take(&mut draft.builder);
+        if builder.is_empty() {
+            return Ok(());
         }
-        if let Some((_, base)) = range.base {
-            let (chunk, bitmap) = kept.finish(base).map_err(failed)?;
+        let (span, recipients) = (range.span, self.run.header.recipients.clone());
+        let finished = compute(move || builder.finish(span, &recipients)).await?;
+        let (chunk, files) = finished.map_err(|why| unencodable(&why))?;
+        draft.chunks.push(chunk);
+        self.write(files).await
+    }
+
+    /// Writes the bitmaps of a scanned range, and returns all of its entries in the manifest.
+    async fn finish(&self, range: Range<'_>, draft: Draft) -> Result<Vec<Chunk>, Failure> {
+        let mut chunks = draft.chunks;
+        for chunk in &mut chunks {
+            chunk.span = Some(range.span);
+        }
+        for (index, kept) in draft.kept {
+            let finished = kept.finish(range.base[index].1);
+            let (chunk, bitmap) = finished.map_err(|why| unencodable(&why))?;
             chunks.extend(chunk);
-            files.extend(bitmap);
+            self.write(bitmap).await?;
         }
+        Ok(chunks)
+    }
+
+    async fn write(&self, files: impl IntoIterator<Item = File>) -> Result<(), Failure> {
         for (name, bytes) in files {
             self.run.store.write(&name, bytes).await?;
         }
-        Ok(chunks)
+        Ok(())
     }
 
     fn advance(&self, receipt: &Receipt, keys: u64) {
@@ -353,6 +384,10 @@ impl<'a> Scan<'a> {
     }
 }
 
+fn unencodable(why: &str) -> Failure {
+    Failure::failed(format!("cannot encode a chunk: {why}"))
+}
+
 /// Splits what follows a bucket's first chunk into ranges, each large enough for such a chunk.
 fn split(span: Span, next: u64) -> Vec<Span> {
     let rest = Span {
@@ -363,7 +398,7 @@ fn split(span: Span, next: u64) -> Vec<Span> {
     (0..count).map(|index| rest.part(index, count)).collect()
 }
 
-/// Divides a span among the base's chunks that overlap it, given their ascending first hashes.
+/// Divides a span among the base's spans that overlap it, given their ascending first hashes.
 fn divide(span: Span, starts: &[u64]) -> impl Iterator<Item = Span> {
     (0..starts.len()).map(move |index| Span {
         first: if index == 0 {

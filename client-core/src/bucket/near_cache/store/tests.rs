@@ -45,7 +45,8 @@ fn an_entry_ages_from_the_start_of_its_read_and_does_not_outlive_its_ttl() {
 
 #[test]
 fn a_read_that_an_invalidation_overtook_is_neither_joined_nor_stored() {
-    let notice = |store: &mut Store, key: &[u8]| store.handle_notices(&[store.hash(key).unwrap()]);
+    let notice =
+        |store: &mut Store, key: &[u8]| store.handle_notices(&[store.key_id(key).unwrap()]);
     for invalidate in [Store::invalidate, Store::invalidate_prefix, notice] {
         let mut store = store();
         let (_early, early) = miss(&mut store, "k", 0);

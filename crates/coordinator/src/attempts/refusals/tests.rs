@@ -4,7 +4,7 @@ use crate::attempts::READ_OVERDUE_MS;
 use crate::client::Core;
 use crate::lww::write::WriteOperation;
 use crate::read::ReadOperation;
-use crate::scan::{PageLimits, ScanOperation};
+use crate::scan::{PageLimits, ScanOperation, Selection};
 use crate::siblings::put::SiblingsPut;
 use crate::strong::{StrongOperation, Task};
 use crate::testing::*;
@@ -143,7 +143,7 @@ const LEVELS: &[Level] = &[Level::One, Level::Quorum, Level::All];
 fn put(core: &mut Core, level: Level) -> WriteOperation {
     let ctx = begin(core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(ctx.hash, NOW),
+        stamp: core.next_stamp(ctx.key_id, NOW),
         op: ctx.op,
     };
     WriteOperation::new(ctx, origin, Some("v".into()), None).expect("a valid write")
@@ -199,7 +199,12 @@ fn refused_reads_and_scans_do_not_wait_for_a_replica_that_is_down() {
             bytes: 1_000,
             value_bytes: 100,
         };
-        let scan = ScanOperation::new(ctx.expect("a valid call"), Bytes::new(), limits);
+        let scan = ScanOperation::new(
+            ctx.expect("a valid call"),
+            Bytes::new(),
+            &Selection::default(),
+            limits,
+        );
         case.check(core, scan.expect("a valid scan"));
     }
 }

@@ -9,6 +9,7 @@ use crate::policy::admission::Class;
 use crate::testing::*;
 use crate::{Outgoing, SendFailure};
 use annulet_protocol::batch::{FoundMany, unfold};
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{Absent, Operation, Read, RefusalKind};
 use annulet_protocol::placement::Joint;
@@ -161,7 +162,7 @@ fn replicas_that_agree_get_one_message_for_all_keys() {
         serve(&mut rig, &vec![MockNode::Has(vec![0, 1, 2, 3, 4]); 3]);
         assert_eq!(rig.sent_since(0), sent);
         assert_eq!(values(&rig), ["-", "first", "second", "-", "-", "first"]);
-        let later = rig.core.next_stamp(KeyHash::default(), NOW);
+        let later = rig.core.next_stamp(KeyId::default(), NOW);
         assert!(
             later > Stamp::at(WALL_MS + 4),
             "the clock is behind a record that was read"

@@ -24,7 +24,7 @@ fn writes(core: &mut Core, level: Level, lengths: &[usize]) -> Vec<Result<Box<Wr
         };
         let ctx = core.begin(NOW, Side::Write, call)?;
         let origin = Origin {
-            stamp: core.next_stamp(ctx.hash, NOW),
+            stamp: core.next_stamp(ctx.key_id, NOW),
             op: ctx.op,
         };
         let value = (*length > 0).then(|| vec![1; *length].into());

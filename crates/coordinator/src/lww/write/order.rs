@@ -78,7 +78,7 @@ impl WriteOperation {
 
     pub(super) fn successor(&self, core: &Core) -> Successor {
         let own_writes = &core.clock.own_writes;
-        own_writes.successor(self.ctx.hash, self.ctx.op.sequence)
+        own_writes.successor(self.ctx.key_id, self.ctx.op.sequence)
     }
 
     /// Whether the level promises an order, and a replica may have forgotten the write.

@@ -87,7 +87,7 @@ impl WriteOperation {
         let is_future = |stamp| ctx.is_future(core, now, stamp);
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
-            && core.clock.is_overtaken(ctx.hash, ctx.op.sequence);
+            && core.clock.is_overtaken(ctx.key_id, ctx.op.sequence);
         let overtakes = if is_future(winner.stamp) {
             !is_own_successor
         } else {
@@ -217,7 +217,7 @@ impl WriteOperation {
         {
             lookup.found = Some((head.version, head.kind));
             lookup.unanswered.clear();
-            core.clock.observe(self.ctx.hash, head.version.stamp, now);
+            core.clock.observe(self.ctx.key_id, head.version.stamp, now);
             self.superseded = self.superseded.max(Some(head.version));
         }
     }
@@ -229,11 +229,11 @@ impl WriteOperation {
     }
 
     pub(super) fn take_new_stamp(&mut self, core: &mut Core, now: Now) {
-        let (hash, sequence) = (self.ctx.hash, self.ctx.op.sequence);
-        let stamp = core.clock.next_renewal_stamp(hash, sequence, now);
+        let (key_id, sequence) = (self.ctx.key_id, self.ctx.op.sequence);
+        let stamp = core.clock.next_renewal_stamp(key_id, sequence, now);
         self.change.restamp(&self.ctx, stamp);
         if self.is_own_write() {
-            core.clock.own_writes.pass(hash);
+            core.clock.own_writes.pass(key_id);
         }
     }
 
@@ -252,11 +252,11 @@ impl WriteOperation {
     ) {
         self.uncertain |=
             self.is_stored() || self.replicas.any_in_flight() || self.fallbacks.any_asked();
-        let hash = self.ctx.hash;
+        let key_id = self.ctx.key_id;
         let sequence = self.ctx.op.sequence;
-        core.clock.observe(hash, above, now);
+        core.clock.observe(key_id, above, now);
         // A client's writes of one key must keep the order of its calls.
-        if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(hash, sequence) {
+        if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(key_id, sequence) {
             return self.fail(
                 core,
                 Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE),

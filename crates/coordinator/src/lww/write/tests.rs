@@ -21,7 +21,7 @@ fn put(level: Level) -> Rig<WriteOperation> {
 fn put_by(mut core: Core, level: Level) -> Rig<WriteOperation> {
     let ctx = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(ctx.hash, NOW),
+        stamp: core.next_stamp(ctx.key_id, NOW),
         op: ctx.op,
     };
     let machine = WriteOperation::new(ctx, origin, Some("v".into()), None);
@@ -79,7 +79,7 @@ fn level_above_the_replication_factor_is_rejected() {
     let level = Level::Explicit { read: 1, write: 4 };
     let ctx = begin(&mut core, Side::Write, level);
     let origin = Origin {
-        stamp: core.next_stamp(ctx.hash, NOW),
+        stamp: core.next_stamp(ctx.key_id, NOW),
         op: ctx.op,
     };
     let error = WriteOperation::new(ctx, origin, None, None).expect_err("only three replicas");
@@ -306,7 +306,7 @@ fn superseding_version_is_reported_and_advances_the_clock() {
     rig.answer(2, WRITTEN);
     let done = rig.done.clone().expect("a result").expect("a success");
     assert_eq!(done.superseded, Some(newer));
-    let hash = rig.core.view().hash(BUCKET, KEY);
+    let hash = rig.core.view().key_id(BUCKET, KEY);
     assert!(rig.core.next_stamp(hash, rig.now) > newer.stamp);
 }
 

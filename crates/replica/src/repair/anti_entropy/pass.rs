@@ -120,7 +120,8 @@ impl Request {
                 Probe::Parts { .. } => {
                     may_list && self.parts < PARTS_MAX && self.suspects < SUSPECTS_MAX
                 }
-                Probe::List { .. } => may_list,
+                // A question about blocks reads nothing, but carries many keys.
+                Probe::List { .. } | Probe::Blocks(_) => may_list,
             };
             if !fits {
                 return pull.probes.push(probe);
@@ -131,7 +132,7 @@ impl Request {
                         self.parts += 1;
                         self.suspects += suspects.unwrap_or(0).count_ones();
                     }
-                    Probe::List { .. } => self.lists += 1,
+                    Probe::List { .. } | Probe::Blocks(_) => self.lists += 1,
                 }
                 self.questions
                     .push((InFlight::Probe(index, probe), question));
@@ -528,16 +529,14 @@ impl Compared {
                 },
                 RepairAnswer::Fingerprints(theirs),
             ) => pull.take_parts(local, token_range, bits, suspects, &theirs),
-            (
-                Probe::List {
-                    token_range,
-                    after,
-                    own,
-                    ..
-                },
-                RepairAnswer::Listed(listed),
-            ) => {
-                pull.take_list(local.takes_values, token_range, &after, &own, listed);
+            (Probe::List { keys, own, .. }, RepairAnswer::Listed(listed)) => {
+                pull.take_list(local.takes_values, keys, &own, listed);
+            }
+            (Probe::Blocks(run), RepairAnswer::Blocks(theirs)) => {
+                match run.narrow(local.fingerprints, &theirs.fingerprints) {
+                    Some(probes) => pull.probes.extend(probes),
+                    None => pull.abort(),
+                }
             }
             _ => pull.abort(),
         });

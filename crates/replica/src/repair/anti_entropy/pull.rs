@@ -6,6 +6,7 @@
 
 use super::Local;
 use super::forwarded::Skipped;
+use super::groups::{self, Run};
 use crate::repair::digest::Digest;
 use crate::repair::fingerprints::{LEAVES, Totals, listing, part_of};
 use crate::storage::{Family, Store};
@@ -33,25 +34,44 @@ pub(super) enum Probe {
         bits: u32,
         suspects: Option<u32>,
     },
-    /// List its keys after a storage key. `own` is filled in when the question is asked.
+    /// Compare the blocks of a large key group.
+    Blocks(Run),
+    /// List its keys. `own` is filled in when the question is asked.
     List {
-        token_range: TokenRange,
-        after: Bytes,
+        keys: Keys,
         own: BTreeMap<Bytes, Digest>,
         /// The other replica's fingerprint of it, if that is known.
         theirs: Option<u64>,
     },
 }
 
-impl Probe {
-    fn list(token_range: TokenRange, after: Bytes, theirs: Option<u64>) -> Self {
-        let own = BTreeMap::new();
-        Self::List {
+/// The keys of a token range between two storage keys.
+#[derive(Clone, Debug)]
+pub(super) struct Keys {
+    pub(super) token_range: TokenRange,
+    /// Empty: from the first position.
+    pub(super) after: Bytes,
+    /// Empty: up to the last position. Otherwise the token range is one position.
+    pub(super) last: Bytes,
+    /// Blocks could not narrow them down, so the next page must be listed.
+    pub(super) is_narrowed: bool,
+}
+
+impl Keys {
+    pub(super) fn all(token_range: TokenRange) -> Self {
+        Self {
             token_range,
-            after,
-            own,
-            theirs,
+            after: Bytes::new(),
+            last: Bytes::new(),
+            is_narrowed: false,
         }
+    }
+}
+
+impl Probe {
+    pub(super) fn list(keys: Keys, theirs: Option<u64>) -> Self {
+        let own = BTreeMap::new();
+        Self::List { keys, own, theirs }
     }
 }
 
@@ -96,7 +116,7 @@ impl Pull {
         let token_range = KeyHash::token_range(range.partition, local.partitions());
         let listed_bits = local.fingerprints.sizing().listed_bits(own);
         let probe = if listed_bits == 0 || restores_at_ms.is_some() {
-            Probe::list(token_range, Bytes::new(), None)
+            Probe::list(Keys::all(token_range), None)
         } else {
             Probe::Parts {
                 token_range,
@@ -141,7 +161,7 @@ impl Pull {
     }
 
     /// The question for a probe. `None`: this node has come to equal the other replica there,
-    /// or cannot read its own records. `read_bytes` counts what it reads.
+    /// cannot read its own records, or has replaced the probe. `read_bytes` counts what it reads.
     pub(super) fn question(
         &mut self,
         local: &Local<'_, impl Store>,
@@ -150,7 +170,7 @@ impl Pull {
     ) -> Option<RepairQuestion> {
         let bucket = self.range.bucket;
         let partitions = local.partitions();
-        let ((from, until), after, own) = match probe {
+        let (keys, own) = match probe {
             &mut Probe::Parts {
                 token_range: (from, until),
                 ..
@@ -161,32 +181,40 @@ impl Pull {
                     until,
                 }));
             }
-            Probe::List {
-                token_range,
-                after,
-                own,
-                theirs,
-            } => {
+            Probe::Blocks(run) => return Some(run.question(local.fingerprints)),
+            Probe::List { keys, own, theirs } => {
                 let is_equal = |theirs| {
                     local
                         .fingerprints
-                        .of_leaves(partitions, self.range, *token_range)
+                        .of_leaves(partitions, self.range, keys.token_range)
                         == Some(theirs)
                 };
                 if theirs.is_some_and(is_equal) {
                     return None;
                 }
-                (*token_range, after.clone(), own)
+                (&*keys, own)
             }
         };
-        let span = listing(partitions, bucket, (from, until), PAGE).after(&after);
+        // Fingerprints do not show the values that a pull has to restore.
+        let uses_blocks =
+            local.context.view.groups(bucket).is_some() && self.restores_at_ms.is_none();
+        if uses_blocks && let Some(probes) = groups::divide(local.fingerprints, bucket, keys) {
+            self.probes.extend(probes);
+            return None;
+        }
+        let (from, until) = keys.token_range;
+        let span = listing(partitions, bucket, keys.token_range, PAGE);
+        let span = span.after(&keys.after).through(&keys.last);
         let Ok(page) = local.store.range(Family::Records, &span) else {
             self.failed = true;
             return None;
         };
         *read_bytes += page.bytes() as u64;
+        if uses_blocks && let Some(position) = groups::filling(&page) {
+            local.fingerprints.want_blocks((bucket, position));
+        }
         let last = page.entries.last().filter(|_| page.cut);
-        let last = last.map(|(key, _)| key.clone()).unwrap_or_default();
+        let last = last.map_or(&keys.last, |(key, _)| key).clone();
         let digests = page.entries.into_iter();
         own.extend(digests.map(|(key, entry)| (key.clone(), Digest::or_corrupt(&key, &entry))));
         if let Some(now_ms) = self.restores_at_ms {
@@ -196,7 +224,7 @@ impl Pull {
             bucket,
             from,
             until,
-            after,
+            after: keys.after.clone(),
             last,
             digest: own.values().fold(0, |all, one| all ^ one.fingerprint),
             recovering: self.recovering,
@@ -235,15 +263,11 @@ impl Pull {
             let whole = theirs.iter().fold(0, |all, part| all ^ part);
             return self
                 .probes
-                .push(Probe::list(token_range, Bytes::new(), Some(whole)));
+                .push(Probe::list(Keys::all(token_range), Some(whole)));
         }
         for part in (0..FANOUT).filter(|part| differing >> part & 1 == 1) {
-            let theirs = Some(theirs[part]);
-            self.probes.push(Probe::list(
-                part_of(token_range, part),
-                Bytes::new(),
-                theirs,
-            ));
+            let keys = Keys::all(part_of(token_range, part));
+            self.probes.push(Probe::list(keys, Some(theirs[part])));
         }
     }
 
@@ -269,8 +293,7 @@ impl Pull {
     pub(super) fn take_list(
         &mut self,
         takes_values: bool,
-        token_range: TokenRange,
-        after: &Bytes,
+        keys: Keys,
         own: &BTreeMap<Bytes, Digest>,
         listed: Listed,
     ) {
@@ -294,8 +317,14 @@ impl Pull {
             }
         }
         match listed.reached {
-            Some(reached) if reached > *after => {
-                self.probes.push(Probe::list(token_range, reached, None))
+            Some(reached) if !keys.last.is_empty() && reached == keys.last => {}
+            Some(after) if after > keys.after => {
+                let rest = Keys {
+                    after,
+                    is_narrowed: false,
+                    ..keys
+                };
+                self.probes.push(Probe::list(rest, None));
             }
             Some(_) => self.abort(),
             None => {}

@@ -4,6 +4,7 @@ mod backlog;
 mod comparison;
 mod depth;
 mod future;
+mod groups;
 mod holders;
 mod idle;
 mod pacing;
@@ -68,6 +69,8 @@ struct Cluster {
     /// The encoded bytes of all anti-entropy questions and answers.
     traffic: usize,
     questions: Vec<RepairQuestion>,
+    /// The bytes that the answers have read.
+    read: u64,
     /// The bytes that scans have read.
     scanned: usize,
     /// The nodes are too slow to scan the ranges that are due.
@@ -144,6 +147,7 @@ impl Cluster {
             traffic: 0,
             is_purge_stalled: false,
             questions: Vec::new(),
+            read: 0,
             scanned: 0,
         }
     }
@@ -219,6 +223,11 @@ impl Cluster {
             }
             let answers: Vec<_> = operations.into_iter().map(|op| self.send(id, op)).collect();
             self.traffic += codec::encode(&answers).len();
+            for answer in &answers {
+                if let Answer::Repair(answer) = answer {
+                    self.read += answer.read_bytes() as u64;
+                }
+            }
             answers
         })
     }

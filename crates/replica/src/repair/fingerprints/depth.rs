@@ -54,6 +54,11 @@ impl Sizing {
         ceil_log2(half_leaves.div_ceil(self.piece_bytes))
     }
 
+    /// The average size of a block of a key group: that of the smallest leaves after a scan.
+    pub(super) fn block_bytes(self) -> u64 {
+        self.piece_bytes / (2 * LEAVES as u64)
+    }
+
     fn depth_for(self, partitions: u32, bytes: u64) -> u8 {
         ceil_log2(bytes.div_ceil(self.piece_bytes)).min(depth_max(partitions)) as u8
     }

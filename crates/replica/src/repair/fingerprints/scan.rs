@@ -95,6 +95,9 @@ impl Fingerprints {
             Some(old) if old.agrees_with(&summary) => Previous::Correct,
             Some(_) => Previous::Wrong,
         };
+        if previous != Previous::Correct {
+            inner.blocks.remove_range(range, partitions);
+        }
         match old.filter(|old| old.totals.depth == summary.totals.depth) {
             Some(old) if previous == Previous::Correct => summary.pieces = old.pieces,
             _ => inner.journal.replace_pieces(range, &mut summary, batch),

@@ -16,6 +16,7 @@ pub(super) fn whole(partition: u32) -> Scan {
         bytes_max: u32::MAX,
         value_bytes_max: u32::MAX,
         prefix: Bytes::new(),
+        reverse: false,
     }
 }
 

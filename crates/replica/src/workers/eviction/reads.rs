@@ -2,7 +2,7 @@
 
 use super::Job;
 use crate::workers::{Action, Outcome, Plan};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The longest wait for a replica. It allows for a round trip between continents.
 const WAIT_MS: u64 = 500;
 
-type Reads = Vec<(KeyHash, u64)>;
+/// A bucket, and the position of a group if only that evicts.
+pub(super) type Target = (u32, Option<KeyHash>);
+type Reads = Vec<(KeyId, u64)>;
 
 /// The questions in flight.
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
-    /// By bucket.
-    open: BTreeMap<u32, Inquiry>,
+    open: BTreeMap<Target, Inquiry>,
     /// The replicas whose answer is overdue, or whose last request failed slowly, each with whether
     /// a request is in flight. Eviction does not wait for them until they answer again.
     silent: BTreeMap<NodeId, bool>,
@@ -34,7 +35,7 @@ struct Inquiry {
 /// One replica's part of an inquiry.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    bucket: u32,
+    target: Target,
     number: u64,
     peer: NodeId,
     deadline_ms: u64,
@@ -49,8 +50,8 @@ impl Inquiries {
 
     pub(super) fn ask(
         &mut self,
-        bucket: u32,
-        questions: BTreeMap<NodeId, Vec<KeyHash>>,
+        target: Target,
+        questions: BTreeMap<NodeId, Vec<KeyId>>,
         now_ms: u64,
         plan: &mut Plan<Job>,
     ) {
@@ -71,14 +72,14 @@ impl Inquiries {
                 None => drop(inquiry.awaited.insert(peer)),
             }
             let asked = Asked {
-                bucket,
+                target,
                 number: inquiry.number,
                 peer,
                 deadline_ms: inquiry.deadline_ms,
             };
             plan.start(Job::Ask(asked), Action::AskReads(peer, keys));
         }
-        self.open.insert(bucket, inquiry);
+        self.open.insert(target, inquiry);
     }
 
     pub(super) fn handle(&mut self, asked: Asked, outcome: Outcome, now_ms: u64) {
@@ -88,7 +89,7 @@ impl Inquiries {
         } else {
             self.silent.remove(&asked.peer);
         }
-        let inquiry = self.open.get_mut(&asked.bucket);
+        let inquiry = self.open.get_mut(&asked.target);
         if let Some(inquiry) = inquiry.filter(|inquiry| inquiry.number == asked.number) {
             inquiry.awaited.remove(&asked.peer);
             if let Outcome::Reads(reads) = outcome {
@@ -97,13 +98,13 @@ impl Inquiries {
         }
     }
 
-    /// Ends the inquiries that are answered or overdue. Returns their reads, by bucket.
-    pub(super) fn take_answered(&mut self, now_ms: u64) -> Vec<(u32, Reads)> {
+    /// Ends the inquiries that are answered or overdue. Returns their reads.
+    pub(super) fn take_answered(&mut self, now_ms: u64) -> Vec<(Target, Reads)> {
         let mut answered = Vec::new();
-        for (bucket, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
+        for (target, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
             let overdue = inquiry.awaited.into_iter();
             self.silent.extend(overdue.map(|peer| (peer, true)));
-            answered.push((bucket, inquiry.reads));
+            answered.push((target, inquiry.reads));
         }
         answered
     }

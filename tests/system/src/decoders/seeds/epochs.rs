@@ -366,6 +366,8 @@ fn add_bucket_settings(seeds: &mut Seeds) {
             max_bytes: Some(4096),
             evict: Some(false),
             regions: vec!["eu".into()],
+            group_by: None,
+            group_max_bytes: None,
         },
     };
     for (file, command) in [

@@ -79,6 +79,7 @@ pub(super) fn scan() -> Scan {
         bytes_max: 65_536,
         value_bytes_max: 4_096,
         prefix: "prefix".into(),
+        reverse: false,
     }
 }
 

@@ -4,7 +4,7 @@ use super::Seeds;
 use super::examples::{record, siblings};
 use super::messages::changed;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::{ClusterId, Incarnation};
 use annulet_protocol::session::{Known, Seen, Token};
 use annulet_protocol::timestamp::Stamp;
@@ -20,8 +20,9 @@ pub(super) fn add(seeds: &mut Seeds) {
         number: 7,
         proposer: Incarnation([5; 16]),
     };
-    let seen = |hash, known| Seen {
-        hash: KeyHash(hash),
+    let seen = |key_id, known| Seen {
+        id: KeyId(key_id),
+        group: None,
         bucket: None,
         known,
     };

@@ -2,15 +2,15 @@
 
 use super::Seeds;
 use annulet_protocol::codec::encode;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::watch::{ChangePoll, Cursor, KEYS_MAX, Notices};
 
 pub(super) fn add(seeds: &mut Seeds) {
     let cursor = Cursor { log: 7, next: 300 };
     for (name, keys) in [
-        ("whole", vec![KeyHash(u64::MAX)]),
-        ("too_many_keys", vec![KeyHash(1); KEYS_MAX + 1]),
+        ("whole", vec![KeyId(u64::MAX)]),
+        ("too_many_keys", vec![KeyId(1); KEYS_MAX + 1]),
     ] {
         let poll = ChangePoll {
             cluster: ClusterId([1; 16]),

@@ -74,7 +74,7 @@ fn large_value_is_not_hinted_while_it_may_be_in_transit() {
     ctx.timeout_ms = 10_000;
     ctx.deadline_ms = NOW.mono_ms + 10_000;
     let origin = Origin {
-        stamp: core.next_stamp(ctx.hash, NOW),
+        stamp: core.next_stamp(ctx.key_id, NOW),
         op: ctx.op,
     };
     let value = Bytes::from(vec![7; 1 << 20]);

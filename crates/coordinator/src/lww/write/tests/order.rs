@@ -1,7 +1,7 @@
 //! A write that meets a higher version, at replicas that know whether they have stored it.
 
 use super::*;
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::KeyId;
 use annulet_protocol::message::WasStored;
 
 fn higher(ahead_ms: u64, was_stored: bool) -> Answer {
@@ -87,7 +87,7 @@ fn a_delayed_write_yields_only_if_a_quorum_has_later_ones() {
 fn a_busy_client_stamps_its_write_again() {
     let mut rig = put(Level::Quorum);
     for number in 0..10_000 {
-        rig.core.clock.next_stamp(KeyHash(number), 9 + number, NOW);
+        rig.core.clock.next_stamp(KeyId(number), 9 + number, NOW);
     }
     (1..=2).for_each(|node| rig.answer(node, higher(5, false)));
     assert!(is_restamped(&rig));

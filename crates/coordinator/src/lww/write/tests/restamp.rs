@@ -184,7 +184,7 @@ fn a_later_touch_of_its_own_client_does_not_make_a_put_lose_to_an_earlier_write(
     let later = begin(&mut rig.core, Side::Write, Level::Quorum);
     rig.core
         .clock
-        .next_renewal_stamp(later.hash, later.op.sequence, NOW);
+        .next_renewal_stamp(later.key_id, later.op.sequence, NOW);
     let earlier = meet(&mut rig, 5);
     assert!(records(&rig).last().unwrap().head.version > earlier);
 }
@@ -194,7 +194,7 @@ fn a_later_write_that_was_never_sent_does_not_make_a_put_lose_to_an_earlier_writ
     let mut rig = put(Level::Quorum);
     let later = begin(&mut rig.core, Side::Write, Level::Quorum);
     rig.core.next_stamp_after(&later, None, NOW);
-    rig.core.clock.withdraw(later.hash, later.op.sequence);
+    rig.core.clock.withdraw(later.key_id, later.op.sequence);
     let earlier = meet(&mut rig, 5);
     assert!(records(&rig).last().unwrap().head.version > earlier);
 }

@@ -2,7 +2,8 @@
 
 use super::drain::{ask, begin, set_lists};
 use super::*;
-use crate::rebalance::drain::{Drain, Round};
+use crate::rebalance::drain::{Drain, Ended, ROUND_MAX, Round};
+use annulet_protocol::group::{BucketGroups, GROUP_BYTES_DEFAULT};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::Refusal;
 
@@ -61,6 +62,29 @@ fn only_records_that_differ_are_read_by_key() {
         cluster.put(2, LWW, &format!("new {number}"), Some("5"));
     }
     assert_eq!(reads(&mut cluster), [(1, "d".into()), (4, "d".into())]);
+}
+
+#[test]
+fn the_rest_of_a_key_group_is_read_by_key_without_asking_for_its_first_page() {
+    let mut cluster = cluster_with(&[]);
+    let groups = BucketGroups {
+        number: LWW,
+        separator: '/',
+        max_bytes: GROUP_BYTES_DEFAULT,
+    };
+    cluster.view.tip.features.set_groups(LWW, Some(groups));
+    for number in 0..=ROUND_MAX {
+        cluster.put(3, LWW, &format!("log/{number:04}"), Some("1"));
+    }
+    let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
+    let mut drain = Drain::default();
+    for is_first in [true, false] {
+        let round = begin(&mut cluster, &mut drain, &noted, NOW_MS);
+        let (_, operations) = round.questions().next().unwrap();
+        assert_eq!(matches!(operations[..], [Operation::Repair(_)]), is_first);
+        assert_eq!(operations.len(), 1);
+        drain.handle_end(Ended::default(), NOW_MS);
+    }
 }
 
 #[test]

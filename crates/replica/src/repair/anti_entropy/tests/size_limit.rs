@@ -104,6 +104,7 @@ impl Cluster {
     fn reach_quotas(&mut self) {
         let full = |bucket| FullQuota {
             bucket,
+            group: None,
             max_bytes: MAX_BYTES,
         };
         for node in self.nodes.values_mut() {
@@ -145,7 +146,7 @@ fn eviction_spares_what_was_read_or_written_recently() {
     cluster.fill(0..700, None);
     for number in 0..50 {
         let reader = if number < 25 { &recency } else { &elsewhere };
-        let hash = cluster.view.hash(LWW, key(number).as_bytes());
+        let hash = cluster.view.key_id(LWW, key(number).as_bytes());
         reader.record(hash, cluster.now_ms);
     }
     assert_eq!(cluster.evict_with(&recency, &elsewhere), 200);
@@ -454,7 +455,7 @@ fn eviction_does_not_read_the_headers_that_a_blocked_purge_leaves() {
     let mut cluster = Cluster::limited(true);
     let recency = Recency::new(1 << 16);
     let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
-    let hot = cluster.view.hash(LWW, key(0).as_bytes());
+    let hot = cluster.view.key_id(LWW, key(0).as_bytes());
     for first in (0..5_000).step_by(50) {
         cluster.fill(first..first + 50, None);
         recency.record(hot, cluster.now_ms);

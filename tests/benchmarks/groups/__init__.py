@@ -1,0 +1,1 @@
+"""Key groups. See tests/benchmarks/README.md."""
