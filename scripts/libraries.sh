@@ -21,10 +21,7 @@ archive=$prefix-$(cat "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | check
 pack() (
     cd "$built"
     # Cargo compares the times of files, which only this format has to the nanosecond.
-    {
-        find .fingerprint build -mindepth 1 -maxdepth 1 ! -name '*annulet*'
-        find deps -type f \( -name 'lib*' -o -name '*.d' \) ! -name '*annulet*'
-    } | tar --format=posix -cf - -T -
+    find build -mindepth 1 -maxdepth 1 ! -name '*annulet*' | tar --format=posix -cf - -T -
 )
 
 restore() {
@@ -37,9 +34,10 @@ restore() {
 }
 
 keep() {
-    [[ -d $built/deps ]] || return 0
+    [[ -d $built/build ]] || return 0
     # An archive from a failed build is incomplete, so it is replaced when more has been compiled.
-    [[ ! -f $archive || -n $(find "$built/deps" -name 'lib*' ! -name '*annulet*' -newer "$archive") ]] ||
+    [[ ! -f $archive ||
+        -n $(find "$built/build" -name 'annulet*' -prune -o -name 'lib*' -newer "$archive" -print) ]] ||
         return 0
     mkdir -p "$cache"
     part=$(mktemp "$cache/libraries.XXXXXX")
@@ -55,7 +53,7 @@ restore | keep)
     ;;
 copy)
     mkdir -p "$2"
-    [[ ! -d $built/deps ]] || pack | tar -C "$2" -xf -
+    [[ ! -d $built/build ]] || pack | tar -C "$2" -xf -
     ;;
 *)
     sed -n '2,7s/^# \{0,1\}//p' "$0" >&2

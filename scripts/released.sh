@@ -28,7 +28,7 @@ build() {
     echo "released.sh: building $version into $directory (about 5 minutes on two cores, once)" >&2
     # Releases share compiled third-party crates. Cargo cannot tell their own crates apart.
     [[ -d $output ]] || "$root/scripts/libraries.sh" copy "$output"
-    rm -rf "$output"/.fingerprint/*annulet*
+    rm -rf "$output"/build/annulet*
     ROCKSDB_LIB_DIR=$("$root/scripts/rocksdb.sh" --source "$directory/source")
     (
         cd "$directory/source"

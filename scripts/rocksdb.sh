@@ -94,7 +94,7 @@ download() {
 write_project() {
     mkdir -p "$work/project/src"
     cp "$root/Cargo.lock" "$work/project/"
-    touch "$work/project/src/lib.rs"
+    echo 'use librocksdb_sys as _;' >"$work/project/src/lib.rs"
     cat >"$work/project/Cargo.toml" <<TOML
 [package]
 name = "rocksdb-archive"
@@ -145,7 +145,7 @@ compile() (
     CARGO_TARGET_DIR=$work/target CXXFLAGS="$flags ${CXXFLAGS:-}" \
         cargo build --quiet --release --config "profile.release.opt-level=$level" \
         --config "patch.crates-io.librocksdb-sys.path='$crate'"
-    cp "$work"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$work/lib/"
+    cp "$work"/target/release/build/librocksdb-sys/*/out/librocksdb.a "$work/lib/"
     # GCC only warns about a missing profile, and cargo hides the warning.
     if [[ $kind == optimised ]] && ! grep -qF .text.hot. "$work/lib/librocksdb.a"; then
         echo "rocksdb.sh: the compiler found no profile in $profile" >&2
@@ -154,7 +154,7 @@ compile() (
     # Without ROCKSDB_STATIC the archive is linked after cargo's own LZ4 and Zstandard, where GNU ld
     # does not look back. This linker script names copies of them.
     if [[ $kind == quick && $(uname -s) == Linux ]]; then
-        cp "$work"/target/release/build/{lz4,zstd}-sys-*/out/lib*.a "$work/lib/"
+        cp "$work"/target/release/build/{lz4,zstd}-sys/*/out/lib*.a "$work/lib/"
         echo 'GROUP(librocksdb.a liblz4.a libzstd.a)' >"$work/lib/librocksdb.so"
     fi
 )

@@ -136,6 +136,5 @@ if is_mode lint; then
     provide deny "$deny_version"
 fi
 if is_mode node all bench; then
-    # The package is for 20.4 and newer; its tests take an option that came later.
-    demand Node "$(node -p process.versions.node 2>/dev/null)" 20.10 https://nodejs.org
+    demand Node "$(node -p process.versions.node 2>/dev/null)" 26 https://nodejs.org
 fi

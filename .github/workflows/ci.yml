@@ -58,7 +58,7 @@ jobs:
           apt-get install --yes --no-install-recommends zstd
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
       # It provides RocksDB, cargo-nextest and cargo-deny, which would otherwise be compiled.
       - uses: mamba-org/setup-micromamba@v3

@@ -58,7 +58,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
       # Without llvm-profdata, the packages would not be profile-guided.
       - run: rustup component add llvm-tools
@@ -88,7 +88,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
       - uses: actions/setup-python@v6
         with:
@@ -117,7 +117,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
           package-manager-cache: false
       - uses: mamba-org/setup-micromamba@v3
         with:

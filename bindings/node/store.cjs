@@ -204,7 +204,8 @@ function asObject(options) {
   throw new TypeError('options must be an object, such as `{ url }`')
 }
 
-module.exports = {
+// `const` keeps the symbol's own type.
+module.exports = /** @type {const} */ ({
   Connection,
   INCREMENT,
   OutageLog,
@@ -213,4 +214,4 @@ module.exports = {
   prefixOf,
   refuseInexact,
   storedKey,
-}
+})

@@ -103,7 +103,7 @@
 //! in any release. Types that this crate documents as its own are covered, wherever they are
 //! defined.
 //!
-//! The oldest tested Rust version is the manifest's `rust-version`, 1.95. Raising it is not a
+//! The oldest tested Rust version is the manifest's `rust-version`, 1.100. Raising it is not a
 //! breaking change.
 //!
 //! # Layout

@@ -145,7 +145,7 @@ AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 ";
 
 pub(crate) fn dialer() -> Arc<Dialer> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(annulet_net::tls_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")

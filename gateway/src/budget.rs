@@ -129,7 +129,7 @@ impl Reservation {
         }
         let others_max = account.limit - self.charge(final_bytes_max.max(bytes));
         let take = |used: usize| (used - held <= others_max).then(|| used - held + wanted);
-        if account.used.fetch_update(SeqCst, SeqCst, take).is_err() {
+        if account.used.try_update(SeqCst, SeqCst, take).is_err() {
             return false;
         }
         self.bytes = wanted;
@@ -143,13 +143,7 @@ impl Reservation {
         let more = self.charge(bytes).saturating_sub(self.bytes);
         let take =
             |used: usize| ((used + more).saturating_sub(limit) <= limit / 4).then_some(used + more);
-        if more > 0
-            && self
-                .account
-                .used
-                .fetch_update(SeqCst, SeqCst, take)
-                .is_err()
-        {
+        if more > 0 && self.account.used.try_update(SeqCst, SeqCst, take).is_err() {
             return false;
         }
         self.bytes += more;

@@ -140,7 +140,7 @@ impl Sources {
                 "expected an unencrypted private key in PEM format",
             )
         })?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(annulet_net::tls_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| {

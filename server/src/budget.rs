@@ -68,7 +68,7 @@ impl Budget {
         let claim = |used: usize| fits(used).then(|| used.saturating_add(more));
         let claimed = all
             .used
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, claim);
         if claimed.is_ok() && self.whole.is_some() {
             self.used.fetch_add(more, Ordering::Relaxed);
         }

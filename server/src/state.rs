@@ -67,7 +67,7 @@ impl State {
         let mut replaces = self.membership.replaced();
         replaces.retain(|node| served.view.member(*node).is_some());
         Heartbeat {
-            start: Some(self.start).filter(|_| to == self.node),
+            start: (to == self.node).then_some(self.start),
             replaces,
             stop: self.background.stop_intent.current(),
             uptime_s: self.peers.early_uptime_s(),

@@ -425,7 +425,7 @@ fn peer_sessions() -> Arc<dyn ClientSessionStore> {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(annulet_net::tls_provider())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -189,7 +189,8 @@ def generate(cluster: Cluster) -> dict[str, Any]:
     level_3 = generate_level_3.generate(cluster)
     level_2 = generate_level_2.generate(cluster)
     key, op_id, version = asyncio.run(interrupted_write(cluster.profile))
-    expected = populate(cluster) | {"recreated": {"gone": []}}
+    expected = populate(cluster)
+    expected["recreated"] = {"gone": []}
     manifest = client_artifacts(cluster) | level_2 | level_3
     manifest["interrupted"] = {"key": key, "op_id": op_id, "version": version}
     with stored.connect(cluster.profile) as client:

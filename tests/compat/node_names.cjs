@@ -9,6 +9,7 @@ const { join } = require('node:path')
 const { pathToFileURL } = require('node:url')
 
 function* declared(directory) {
+  // This is TypeScript 6, because 7 has no stable compiler API.
   const ts = createRequire(join(__dirname, '../../bindings/node/'))('typescript')
   const file = join(directory, 'index.d.ts')
   const program = ts.createProgram([file], { noLib: true, noResolve: true, types: [] })

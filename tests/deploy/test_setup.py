@@ -20,4 +20,4 @@ def test_an_old_node_stops_only_the_targets_that_run_node(tmp_path, target, need
     checks = re.findall(r"scripts/setup\.sh.*", planned)
     assert checks
     errors = [execute(check.split(), env, code=None, cwd=ROOT).stderr for check in checks]
-    assert any("Node 20" in error for error in errors) == needs_node
+    assert any("Node 26" in error for error in errors) == needs_node

@@ -419,7 +419,7 @@ impl Bucket {
     ) {
         let options = writing(level.as_ref(), timeout_ms, ttl_ms, expires_at_ms);
         let pieces = unpacked(entries);
-        let pairs = pieces.chunks_exact(2);
+        let pairs = pieces.as_chunks::<2>().0.iter();
         let entries = pairs.map(|pair| (pair[0].clone(), pair[1].clone()));
         self.port
             .begin(id, self.bucket.multi_put(entries.collect(), options));

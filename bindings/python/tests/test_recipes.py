@@ -44,7 +44,6 @@ INVALIDATES = """
             assert int({}) >= own
     together(work)
 """
-GROUPED: dict[str, Any] = {"chats": {}, "devices": {"mode": "strong", "ttl": 30 * 86_400}}
 CHECKS = {
     "cache": INVALIDATES.format('invalidate(page, "home")', 'page("home")'),
     "tags": INVALIDATES.format('invalidate("ada")', 'page("home", ["ada", "news"])'),
@@ -165,13 +164,8 @@ def degraded(scene: dict[str, Any]) -> Iterator[str]:
         with local_cluster() as cluster:
             for page in DOCS.glob("recipes/*.md"):
                 for line in blocks(page, "sh")[0].splitlines():
-                    words = line.split()[1:]
-                    if words[2] not in GROUPED:
-                        command = [binary, *words, "--profile", cluster.profile]
-                        subprocess.run(command, check=True, timeout=PATIENCE)
-            with cluster.connect(timeout=PATIENCE) as admin:
-                for name, options in GROUPED.items():
-                    admin.create_bucket(name, group_by="/", **options)
+                    command = [binary, *line.split()[1:], "--profile", cluster.profile]
+                    subprocess.run(command, check=True, timeout=PATIENCE)
             os.kill(cluster.pids[0], signal.SIGKILL)
             yield str(cluster.profile)
 

@@ -75,9 +75,7 @@ fn url(address: &str) -> String {
 
 async fn probe(url: &str) -> reqwest::Result<(bool, String)> {
     // An error means that a provider is installed already.
-    rustls::crypto::ring::default_provider()
-        .install_default()
-        .ok();
+    annulet_net::tls_provider().install_default().ok();
     let client = reqwest::Client::builder()
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())

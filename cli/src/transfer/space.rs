@@ -55,8 +55,10 @@ impl SpaceGuard {
         }
         let layout = |name: &str| {
             let view = self.client.view();
-            let layout = Layout::of(&view, view.bucket_named(name)?);
-            Some((layout.replicas, layout.regions.to_vec()))
+            let bucket = view.bucket_named(name)?;
+            let layout = Layout::of(&view, bucket);
+            let is_grouped = view.groups(bucket.number).is_some();
+            Some((layout.replicas, layout.regions.to_vec(), is_grouped))
         };
         if let Some((granted, left, until)) = &mut allowance.granted
             && (granted == bucket || layout(granted) == layout(bucket))
@@ -83,8 +85,10 @@ impl SpaceGuard {
         for layout in Layout::in_use(&view, bucket) {
             projection.add_bucket(None, layout, PROBE_BYTES);
         }
-        let fitting = |node: &NodeSpace| {
-            node.room_bytes as f64 * PROBE_BYTES as f64 / node.added_bytes as f64
+        let fitting = |node: &NodeSpace| match view.groups(bucket.number) {
+            // Every write may belong to one group, and so to the same nodes.
+            Some(_) => node.room_bytes as f64,
+            None => node.room_bytes as f64 * PROBE_BYTES as f64 / node.added_bytes as f64,
         };
         let nodes = projection.nodes(Limit::Hard).into_iter();
         let holders = nodes.filter(|node| node.added_bytes > 0);

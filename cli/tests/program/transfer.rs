@@ -4,7 +4,7 @@
 use crate::support::{Dev, Done, Place, signal, wait_until};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::cell::RefCell;

@@ -20,6 +20,10 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How often, and at what interval, a change checks for a feature level that all nodes support.
+const RISE_POLLS_MAX: u32 = 40;
+const RISE_POLL: Duration = Duration::from_millis(250);
+
 pub use spec::BucketSpec;
 
 /// The policy of a new bucket. Of these, only the consistency levels and the TTL can change later.
@@ -276,13 +280,23 @@ impl Client {
         if !has_groups || self.view().feature_level() >= GROUPS {
             return Ok(());
         }
-        let status = self.feature_status().await;
+        let mut status = self.feature_status().await;
+        for _ in 0..RISE_POLLS_MAX {
+            if status.level >= GROUPS || status.target < GROUPS || !status.holdouts.is_empty() {
+                break;
+            }
+            tokio::time::sleep(RISE_POLL).await;
+            status = self.feature_status().await;
+        }
         if status.level >= GROUPS {
             return Ok(());
         }
         let holdouts: Vec<_> = status.holdouts.iter().map(ToString::to_string).collect();
         let remedy = match &holdouts[..] {
-            [] => "it is about to rise, so try again".into(),
+            [] if status.target < GROUPS => {
+                "upgrade the nodes, and remove `feature_level_max` from a cluster file".into()
+            }
+            [] => "it has not risen yet: check `annulet cluster status`, and try again".into(),
             _ => format!("upgrade or start these nodes: {}", holdouts.join(", ")),
         };
         let why = format!(

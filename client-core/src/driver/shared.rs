@@ -274,7 +274,7 @@ impl Shared {
     /// Executes the actions that operations requested. Call it without holding a lock.
     pub(crate) fn carry_out(self: &Arc<Self>, out: Vec<Out>) {
         // Operations that start together mostly use a few nodes, so look up each channel once.
-        let mut channels: SmallVec<[(NodeId, Class, Arc<NodeChannel>); CHANNELS_KNOWN]> =
+        let mut channels: SmallVec<(NodeId, Class, Arc<NodeChannel>), CHANNELS_KNOWN> =
             SmallVec::new();
         for out in out {
             match out {

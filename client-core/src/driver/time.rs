@@ -39,7 +39,7 @@ impl TimeGate {
     fn claim(&self, now_ms: u64) -> bool {
         let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + RETRY_MS);
         let order = Ordering::Relaxed;
-        self.retry_ms.fetch_update(order, order, next).is_ok()
+        self.retry_ms.try_update(order, order, next).is_ok()
     }
 }
 

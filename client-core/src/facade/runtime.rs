@@ -176,7 +176,7 @@ impl ProcessRuntime {
         let skip_one = |left: usize| left.checked_sub(1);
         let is_slow = self
             .inline_skips
-            .fetch_update(SeqCst, SeqCst, skip_one)
+            .try_update(SeqCst, SeqCst, skip_one)
             .is_ok();
         let is_free = self.under_way.load(SeqCst) == 0 && Handle::try_current().is_err();
         if is_slow || !is_free || self.is_inline.swap(true, SeqCst) {

@@ -199,7 +199,7 @@ impl NodeChannel {
 
     /// Its node, unless this channel has sent it a hint.
     pub(crate) fn plain_replica(&self) -> Option<NodeId> {
-        Some(self.node).filter(|_| !self.has_carried_hints.load(Ordering::Relaxed))
+        (!self.has_carried_hints.load(Ordering::Relaxed)).then_some(self.node)
     }
 
     /// Marks the response to a message as no longer needed.

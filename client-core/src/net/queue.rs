@@ -135,7 +135,7 @@ pub(super) struct Batch {
     /// Whether they are ahead of the node.
     is_ahead: bool,
     /// Otherwise, their buckets.
-    buckets: SmallVec<[u32; 4]>,
+    buckets: SmallVec<u32, 4>,
     bytes: usize,
     keys: usize,
 }

@@ -66,7 +66,7 @@ impl Credentials {
         }
         let chain = self.cert.certificates()?;
         let key = self.key.private_key()?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(annulet_net::tls_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|e| Error::new(ErrorKind::Internal, format!("cannot set up TLS 1.3: {e}")))?

@@ -103,7 +103,7 @@ impl Replica {
 #[derive(Clone, Debug, Default)]
 pub struct Replicas {
     /// In the order to ask them.
-    list: SmallVec<[Replica; 3]>,
+    list: SmallVec<Replica, 3>,
     plan: Plan,
     /// The phase has not used its one chance to hedge.
     may_hedge: bool,

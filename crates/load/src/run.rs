@@ -5,7 +5,7 @@ use super::tally::Tally;
 use super::workload::{Keys, Operation, Workload};
 use crate::clock;
 use bytes::Bytes;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,7 +47,7 @@ impl Values {
         }
     }
 
-    pub fn next(&self, random: &mut impl Rng) -> Bytes {
+    pub fn next(&self, random: &mut impl RngExt) -> Bytes {
         let at = random.random_range(0..=POOL_BYTES);
         self.pool.slice(at..at + self.size)
     }

@@ -2,7 +2,7 @@
 
 use super::zipfian::{Zipfian, scatter};
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,7 +64,7 @@ impl Workload {
         self == Self::Put
     }
 
-    pub(crate) fn operation(self, random: &mut impl Rng) -> Operation {
+    pub(crate) fn operation(self, random: &mut impl RngExt) -> Operation {
         let (read, update, insert) = match self {
             Self::Get | Self::YcsbC | Self::YcsbE => (100, 0, 0),
             Self::Put => (0, 100, 0),
@@ -131,7 +131,7 @@ impl Keys {
     }
 
     /// Draws an existing key.
-    pub(crate) fn existing(&self, random: &mut impl Rng) -> String {
+    pub(crate) fn existing(&self, random: &mut impl RngExt) -> String {
         let place = match self.choice {
             Choice::Uniform => random.random_range(0..self.loaded),
             Choice::Zipfian => scatter(self.zipfian.draw(random)) % self.loaded,

@@ -1,6 +1,6 @@
 //! YCSB's distribution of keys.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Draws numbers below `items`, 0 most often, as in YCSB. See Gray et al., "Quickly Generating
 /// Billion-Record Synthetic Databases", 1994.
@@ -25,7 +25,7 @@ impl Zipfian {
         }
     }
 
-    pub(super) fn draw(&self, random: &mut impl Rng) -> u64 {
+    pub(super) fn draw(&self, random: &mut impl RngExt) -> u64 {
         let even: f64 = random.random();
         let scaled = even * self.zeta;
         if scaled < 1.0 || self.items < 2.0 {

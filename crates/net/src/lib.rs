@@ -11,6 +11,9 @@
 )]
 
 mod names;
+mod tls;
+
+pub use tls::tls_provider;
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use names::{Name, Names};

@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 pub use region::{NOBODY, Places, RegionTable};
 
 /// A preference list, as indices into the view's members.
-pub type List = SmallVec<[u32; REPLICAS_MAX]>;
+pub type List = SmallVec<u32, REPLICAS_MAX>;
 
 /// The partition table: the preference lists of every partition in every region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

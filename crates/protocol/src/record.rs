@@ -67,8 +67,8 @@ fn write_hexadecimal(text: &mut [u8], bytes: &[u8]) {
         }
         pairs
     };
-    for (pair, byte) in text.chunks_exact_mut(2).zip(bytes) {
-        pair.copy_from_slice(&PAIRS[usize::from(*byte)]);
+    for (pair, byte) in text.as_chunks_mut().0.iter_mut().zip(bytes) {
+        *pair = PAIRS[usize::from(*byte)];
     }
 }
 
@@ -277,14 +277,14 @@ impl Record {
 
 /// The low half of xxh3 over bucket, version, time, stamp and key.
 fn expiry_checksum(bucket: u32, key: &[u8], version: &Version, expiry: &Expiry) -> u32 {
-    let mut bytes = smallvec::SmallVec::<[u8; 256]>::new();
-    bytes.extend_from_slice(&bucket.to_be_bytes());
-    bytes.extend_from_slice(&version.stamp.0.to_be_bytes());
-    bytes.extend_from_slice(&version.writer.0);
-    bytes.extend_from_slice(&version.checksum.to_be_bytes());
-    bytes.extend_from_slice(&expiry.at_ms.to_be_bytes());
-    bytes.extend_from_slice(&expiry.stamp.0.to_be_bytes());
-    bytes.extend_from_slice(key);
+    let mut bytes = smallvec::SmallVec::<u8, 256>::new();
+    bytes.extend_from_slice_copy(&bucket.to_be_bytes());
+    bytes.extend_from_slice_copy(&version.stamp.0.to_be_bytes());
+    bytes.extend_from_slice_copy(&version.writer.0);
+    bytes.extend_from_slice_copy(&version.checksum.to_be_bytes());
+    bytes.extend_from_slice_copy(&expiry.at_ms.to_be_bytes());
+    bytes.extend_from_slice_copy(&expiry.stamp.0.to_be_bytes());
+    bytes.extend_from_slice_copy(key);
     xxh3_64(&bytes) as u32
 }
 

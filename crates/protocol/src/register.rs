@@ -124,35 +124,35 @@ impl Head {
     /// xxh3 over a fixed-size head, the key, and the value's own xxh3.
     fn checksum_over(&self, bucket: u32, key: &[u8], value: &[u8]) -> u64 {
         let mut bytes = self.identity(bucket);
-        bytes.extend_from_slice(&xxh3_64(value).to_be_bytes());
-        bytes.extend_from_slice(key);
+        bytes.extend_from_slice_copy(&xxh3_64(value).to_be_bytes());
+        bytes.extend_from_slice_copy(key);
         xxh3_64(&bytes)
     }
 
     /// The low half of xxh3 over everything but value and log, and the key.
     fn seal_over(&self, bucket: u32, key: &[u8]) -> u32 {
         let mut bytes = self.identity(bucket);
-        bytes.extend_from_slice(&self.checksum.to_be_bytes());
-        bytes.extend_from_slice(&self.log_checksum.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.checksum.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.log_checksum.to_be_bytes());
         bytes.push(u8::from(self.expires_at_ms.is_some()));
-        bytes.extend_from_slice(&self.expires_at_ms.unwrap_or(0).to_be_bytes());
-        bytes.extend_from_slice(key);
+        bytes.extend_from_slice_copy(&self.expires_at_ms.unwrap_or(0).to_be_bytes());
+        bytes.extend_from_slice_copy(key);
         xxh3_64(&bytes) as u32
     }
 
-    fn identity(&self, bucket: u32) -> SmallVec<[u8; 256]> {
+    fn identity(&self, bucket: u32) -> SmallVec<u8, 256> {
         let mut bytes = SmallVec::new();
-        bytes.extend_from_slice(&bucket.to_be_bytes());
-        bytes.extend_from_slice(&self.version.number.to_be_bytes());
-        bytes.extend_from_slice(&self.version.proposer.0);
-        bytes.extend_from_slice(&self.op.client.0);
-        bytes.extend_from_slice(&self.op.sequence.to_be_bytes());
-        bytes.extend_from_slice(&self.op.first_sent_ms.to_be_bytes());
+        bytes.extend_from_slice_copy(&bucket.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.version.number.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.version.proposer.0);
+        bytes.extend_from_slice_copy(&self.op.client.0);
+        bytes.extend_from_slice_copy(&self.op.sequence.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.op.first_sent_ms.to_be_bytes());
         bytes.push(match self.kind {
             Kind::Value => 1,
             Kind::Tombstone => 2,
         });
-        bytes.extend_from_slice(&self.length.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.length.to_be_bytes());
         bytes
     }
 }

@@ -178,16 +178,16 @@ impl Write {
 
     /// xxh3 over a fixed-size head, the value's own xxh3, and the key.
     fn compute_checksum(&self, bucket: u32, key: &[u8]) -> u64 {
-        let mut bytes = smallvec::SmallVec::<[u8; 256]>::new();
-        bytes.extend_from_slice(&bucket.to_be_bytes());
-        bytes.extend_from_slice(&self.op.client.0);
-        bytes.extend_from_slice(&self.op.sequence.to_be_bytes());
-        bytes.extend_from_slice(&self.op.first_sent_ms.to_be_bytes());
+        let mut bytes = smallvec::SmallVec::<u8, 256>::new();
+        bytes.extend_from_slice_copy(&bucket.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.op.client.0);
+        bytes.extend_from_slice_copy(&self.op.sequence.to_be_bytes());
+        bytes.extend_from_slice_copy(&self.op.first_sent_ms.to_be_bytes());
         bytes.push(u8::from(self.expires_at_ms.is_some()));
-        bytes.extend_from_slice(&self.expires_at_ms.unwrap_or(0).to_be_bytes());
-        bytes.extend_from_slice(&(self.value.len() as u64).to_be_bytes());
-        bytes.extend_from_slice(&xxh3_64(&self.value).to_be_bytes());
-        bytes.extend_from_slice(key);
+        bytes.extend_from_slice_copy(&self.expires_at_ms.unwrap_or(0).to_be_bytes());
+        bytes.extend_from_slice_copy(&(self.value.len() as u64).to_be_bytes());
+        bytes.extend_from_slice_copy(&xxh3_64(&self.value).to_be_bytes());
+        bytes.extend_from_slice_copy(key);
         xxh3_64(&bytes)
     }
 }

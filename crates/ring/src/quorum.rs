@@ -18,7 +18,7 @@ pub struct Share {
 }
 
 /// A quorum nearly always has one share.
-type Shares = SmallVec<[Share; 1]>;
+type Shares = SmallVec<Share, 1>;
 
 /// A requirement that is met when all its shares are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -264,7 +264,7 @@ pub fn is_enough_to_copy<T: Copy>(
 }
 
 fn single(replicas: Nodes, need: usize) -> Shares {
-    SmallVec::from_buf([Share { replicas, need }])
+    SmallVec::from([Share { replicas, need }])
 }
 
 fn count(share: &Share, has: impl Fn(NodeId) -> bool) -> usize {

@@ -27,9 +27,12 @@ pub(super) fn divide(
 ) -> (Routes, Vec<Operation>) {
     let mut routes = Vec::new();
     let mut delegated = Vec::new();
-    let outdated = |operation: &Operation| match knows_groups {
-        true => None,
-        false => refusal_of_older_client(view, operation),
+    let outdated = |operation: &Operation| {
+        if knows_groups {
+            None
+        } else {
+            refusal_of_older_client(view, operation)
+        }
     };
     let is_special = |operation| is_delegated(operation) || outdated(operation).is_some();
     if scope.is_some() || operations.iter().any(is_special) {

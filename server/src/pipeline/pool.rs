@@ -159,7 +159,7 @@ impl Pool {
         let room = state.width.threads().saturating_sub(state.running());
         let count = unclaimed.min(room).min(WAKES_MAX);
         let kept = state.idle.len().saturating_sub(count);
-        let woken: SmallVec<[_; WAKES_MAX]> = state.idle.drain(kept..).collect();
+        let woken: SmallVec<_, WAKES_MAX> = state.idle.drain(kept..).collect();
         woken
             .iter()
             .for_each(|idle| idle.is_woken.store(true, Ordering::Relaxed));

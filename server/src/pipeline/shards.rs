@@ -155,7 +155,7 @@ impl Writes {
         part_of: impl FnMut(&Mutation) -> P,
         submit: impl Fn(P, Self) -> Submitted,
     ) -> Submitted {
-        let names: SmallVec<[P; 4]> = self.mutations.iter().map(part_of).collect();
+        let names: SmallVec<P, 4> = self.mutations.iter().map(part_of).collect();
         if let [first, others @ ..] = &names[..]
             && others.iter().all(|name| name == first)
         {

@@ -132,15 +132,15 @@ impl RecordCache {
 
     /// Works in short loops over all keys, so that their memory is fetched in parallel.
     fn look_up(&self, family: Family, keys: &[Bytes]) -> (Vec<Entry>, Vec<Miss>) {
-        let hashes: SmallVec<[u64; 32]> = keys.iter().map(|key| hash(family, key)).collect();
+        let hashes: SmallVec<u64, 32> = keys.iter().map(|key| hash(family, key)).collect();
         let needed = hashes
             .iter()
             .fold(0, |bits, hash| bits | 1u64 << self.index(*hash));
         let lock = |(index, shard)| (needed >> index & 1 == 1).then(|| read(shard));
-        let locked: SmallVec<[_; 8]> = self.shards.iter().enumerate().map(lock).collect();
+        let locked: SmallVec<_, 8> = self.shards.iter().enumerate().map(lock).collect();
         let shard = |hash| locked[self.index(hash)].as_deref();
         let slot = |hash: &u64| shard(*hash).filter(|s| !s.is_open(*hash))?.slots.get(hash);
-        let slots: SmallVec<[_; 32]> = hashes.iter().map(slot).collect();
+        let slots: SmallVec<_, 32> = hashes.iter().map(slot).collect();
         let bytes = slots.iter().flatten().map(|slot| slot.prefetch()).sum();
         let mut buffer = BytesMut::with_capacity(bytes);
         let mut missing = Vec::new();

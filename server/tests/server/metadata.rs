@@ -275,7 +275,7 @@ async fn accept_epoch_request(port: &TcpListener, authority: &Authority) -> TlsS
     let Identity { cert, key } = authority.issue(CLUSTER, "peer");
     let log = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(annulet_net::tls_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .unwrap()

@@ -19,7 +19,7 @@ def no_outdated_builds():
     cargo = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo")
     # `cargo package` verifies against a temporary registry, which has no host name.
     unpacked = cargo.glob(f"registry/src/-*/annulet*-{VERSION}")
-    for outdated in (*BUILDS.glob("*/.fingerprint/annulet-*"), *unpacked):
+    for outdated in (*BUILDS.glob("*/build/annulet*"), *unpacked):
         shutil.rmtree(outdated)
 
 

@@ -169,7 +169,7 @@ fn in_memory(view: &View) -> usize {
 fn without_majority(view: &View) -> usize {
     let members = view.members.ids();
     let mut rng = ChaCha8Rng::seed_from_u64(1);
-    let dead = members.choose_multiple(&mut rng, members.len() / 100);
+    let dead = members.sample(&mut rng, members.len() / 100);
     let dead: BTreeSet<_> = dead.collect();
     let lost = losses(view, |node| dead.contains(&node));
     lost.first().map_or(0, |loss| loss.partitions.len())

@@ -29,7 +29,7 @@ mod world;
 
 use annulet_protocol::bucket::Mode;
 use client::{Client, Request};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, index::sample};
 use world::{Step, World};
 

@@ -29,7 +29,7 @@ use annulet_ring::metadata::Relation;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
 use annulet_ring::metadata::recovery::{self, Recovery, Report};
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -28,7 +28,7 @@ use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use history::{History, Kind, Seen};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

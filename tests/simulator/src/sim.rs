@@ -341,9 +341,8 @@ impl Fault {
     /// Whether a restarted node is a new actor.
     fn renews_incarnation(self) -> bool {
         #[cfg(feature = "faults")]
-        if self == Self::IncarnationKept {
-            return false;
-        }
+        return self != Self::IncarnationKept;
+        #[cfg(not(feature = "faults"))]
         true
     }
 }

@@ -25,7 +25,7 @@ use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::cluster::Plan;
 use bytes::Bytes;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 

@@ -13,7 +13,7 @@ use annulet::{Bucket, ErrorKind, Outcome as Applied, ReadOptions, Ttl, WriteOpti
 use annulet_history::{Answer, Condition, Op, Operation, Outcome};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -190,7 +190,7 @@ impl Worker {
             outcome: Outcome::Unknown,
         });
         let outcome = self.call(&key, &op).await;
-        let end_ns = Some(clock::monotonic_ns()).filter(|_| outcome != Outcome::Unknown);
+        let end_ns = (outcome != Outcome::Unknown).then(clock::monotonic_ns);
         let operation = &mut self.history[at];
         operation.end_ns = end_ns;
         operation.outcome = outcome;

@@ -338,7 +338,7 @@ impl Needed<'_> {
         let directory = self.directory();
         Fault {
             failure: directory.map_or_else(|failure| failure, |at| at.corrupt(&file, why)),
-            damage: self.damage().ok(),
+            damage: self.damage().ok().map(Box::new),
         }
     }
 }

@@ -16,7 +16,7 @@ use std::collections::{HashMap, HashSet};
 pub(super) struct Fault {
     pub(super) failure: Failure,
     /// `None` if the file may be intact, as after a network error.
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<Box<Damage>>,
 }
 
 /// A corrupt or missing file.

@@ -66,7 +66,7 @@ pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<(S3, Pa
     let builder = builder.with_retry(retries.within_attempt());
     let builder = builder.with_http_connector(listing::Connector);
     // reqwest uses the process's default provider. An error means that one is installed already.
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = annulet_net::tls_provider();
     provider.install_default().ok();
     let build = |builder: AmazonS3Builder| {
         let client = builder.build().map_err(|error| {

@@ -1,7 +1,7 @@
 //! Differential backups. `tests/system/tests/cluster/backup.rs` has those beside maintenance.
 
 use super::*;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 #[test]

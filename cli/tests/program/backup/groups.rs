@@ -4,7 +4,7 @@ use super::*;
 use annulet::Mode;
 use annulet::admin::BucketSpec;
 use annulet_protocol::size_limit::BYTES_MAX;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 #[test]

@@ -80,7 +80,7 @@ pub(super) fn tls_socket(address: &str, ca: &Path) -> io::Result<impl Read + Wri
     roots
         .add(CertificateDer::from_pem_file(ca).unwrap())
         .unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(annulet_net::tls_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -64,7 +64,7 @@ impl Fills {
     pub(super) fn may_warn(&self, now_ms: u64) -> bool {
         let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + WARNING_INTERVAL_MS);
         self.next_warning_ms
-            .fetch_update(Relaxed, Relaxed, next)
+            .try_update(Relaxed, Relaxed, next)
             .is_ok()
     }
 }

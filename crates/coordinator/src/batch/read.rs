@@ -58,7 +58,7 @@ struct Key {
     /// Its index in `routes`.
     route: usize,
     /// The shared messages that include it. The first asks for the value.
-    questions: SmallVec<[u32; 4]>,
+    questions: SmallVec<u32, 4>,
     state: State,
 }
 

@@ -72,7 +72,7 @@ pub struct WriteOperation {
     fallbacks: Fallbacks,
     quorum: Quorum,
     /// The replicas that acknowledged. Only an injected fault adds duplicates.
-    taken: SmallVec<[NodeId; 5]>,
+    taken: SmallVec<NodeId, 5>,
     superseded: Option<Version>,
     /// Whether a message may have been applied without an acknowledgement.
     uncertain: bool,

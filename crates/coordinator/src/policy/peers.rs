@@ -373,7 +373,7 @@ impl Peers {
             let failed = peer.is_some_and(|peer| peer.failed);
             ((failed, distance(*node), score, tie), *node)
         };
-        let mut places: SmallVec<[_; 6]> = candidates.iter().map(place).collect();
+        let mut places: SmallVec<_, 6> = candidates.iter().map(place).collect();
         let near = places
             .iter()
             .filter(|((failed, distance, ..), _)| !failed && *distance < 2);

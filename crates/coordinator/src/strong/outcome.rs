@@ -85,7 +85,7 @@ impl StrongOperation {
         let value = proposal.value.clone();
         let value = value.filter(|_| live && self.wants_value());
         let known = head.version != Ballot::default();
-        let done = StrongDone::read(Some(head).filter(|_| known), live, value);
+        let done = StrongDone::read(known.then_some(head), live, value);
         if let (Some(combined), Verdict::Applied(_) | Verdict::Failed) =
             (&self.combined, proposal.verdict)
         {
@@ -127,7 +127,7 @@ impl StrongOperation {
                 let touched = proposal.register.log.find(&self.ctx.op);
                 let superseded = touched.is_some_and(|touched| head.version > touched.at);
                 Ok(StrongDone {
-                    written: Some(version).filter(|_| live || !superseded),
+                    written: (live || !superseded).then_some(version),
                     superseded,
                     ..done
                 })

@@ -25,7 +25,7 @@ pub(crate) struct OwnWrites {
 #[derive(Clone, Debug, Default)]
 struct Writes {
     /// In ascending order. A success also removes all earlier ones.
-    unfinished: SmallVec<[u64; 2]>,
+    unfinished: SmallVec<u64, 2>,
     /// The latest write that has been sent.
     sent: u64,
     /// The writes up to this one were stamped before an earlier write took a new timestamp.

@@ -9,7 +9,7 @@ use annulet_history::{
 };
 use bytes::Bytes;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use real_run::{Shape, run};
 
@@ -76,7 +76,7 @@ fn long_histories_with_one_stale_read_are_violations() {
     }
 }
 
-fn small(random: &mut impl Rng) -> Shape {
+fn small(random: &mut impl RngExt) -> Shape {
     Shape {
         operations: random.random_range(3..8),
         processes: random.random_range(1..5),
@@ -87,7 +87,7 @@ fn small(random: &mut impl Rng) -> Shape {
     }
 }
 
-fn long(random: &mut impl Rng) -> Shape {
+fn long(random: &mut impl RngExt) -> Shape {
     Shape {
         operations: 5_000,
         processes: *[3, 10, 30].choose(random).expect("not empty"),
@@ -99,7 +99,7 @@ fn long(random: &mut impl Rng) -> Shape {
 }
 
 /// Makes one random change to a history, which may or may not remain linearizable.
-fn mutate(history: &mut [Operation], random: &mut impl Rng) {
+fn mutate(history: &mut [Operation], random: &mut impl RngExt) {
     let values = history.iter().filter_map(|o| match &o.op {
         Op::Put { value } => Some(value.clone()),
         Op::Cas { value, .. } => value.clone(),
@@ -150,7 +150,7 @@ fn mutate(history: &mut [Operation], random: &mut impl Rng) {
 
 /// Makes a get return a value that was certainly overwritten before the get was called: another
 /// write was called after the value's write had returned, and itself returned before the get.
-fn make_one_read_stale(history: &mut [Operation], random: &mut impl Rng) {
+fn make_one_read_stale(history: &mut [Operation], random: &mut impl RngExt) {
     let is_put = |o: &Operation| match (&o.op, &o.outcome) {
         (Op::Put { value }, Outcome::Ok(Answer::Written { version })) => {
             Some((value.clone(), version.clone(), o.start_ns, o.end_ns?))

@@ -3,7 +3,7 @@
 
 use annulet_history::{Answer, Condition, Op, Operation, Outcome};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 /// The parameters of a run. Shares are in percent.
@@ -21,7 +21,7 @@ pub(crate) struct Shape {
 }
 
 /// A history, in the order of calls.
-pub(crate) fn run(shape: Shape, random: &mut impl Rng) -> Vec<Operation> {
+pub(crate) fn run(shape: Shape, random: &mut impl RngExt) -> Vec<Operation> {
     let mut run = Run {
         shape,
         now_ns: 0,
@@ -67,7 +67,7 @@ struct Run {
 }
 
 impl Run {
-    fn step(&mut self, process: usize, phase: Phase, random: &mut impl Rng) -> Phase {
+    fn step(&mut self, process: usize, phase: Phase, random: &mut impl RngExt) -> Phase {
         let fails = random.random_ratio(self.shape.failures, 100);
         match phase {
             Phase::Idle if self.history.len() == self.shape.operations => Phase::Idle,
@@ -118,7 +118,7 @@ impl Run {
         self.history[index].end_ns = Some(self.now_ns);
     }
 
-    fn next_op(&mut self, random: &mut impl Rng) -> Op {
+    fn next_op(&mut self, random: &mut impl RngExt) -> Op {
         if random.random_ratio(self.shape.gets, 100) {
             return Op::Get;
         }

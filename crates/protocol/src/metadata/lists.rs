@@ -104,7 +104,7 @@ impl Step {
 
     /// Applies the step. Returns `None` if a position is out of range or the list gets too long.
     pub fn apply(self, list: &[u32]) -> Option<List> {
-        let mut next = List::from_slice(list);
+        let mut next = List::from(list);
         match self {
             Self::Replaced { position, replica } => *next.get_mut(usize::from(position))? = replica,
             Self::Inserted { position, replica } => {

@@ -207,10 +207,10 @@ fn sorted_map<K: Ord, V: Ord>(mut read: Vec<(K, V)>) -> LiteMap<K, V> {
 }
 
 fn checksum(bucket: u32, key: &[u8], body: &[u8]) -> u64 {
-    let mut bytes = smallvec::SmallVec::<[u8; 256]>::new();
-    bytes.extend_from_slice(&bucket.to_be_bytes());
-    bytes.extend_from_slice(&xxh3_64(body).to_be_bytes());
-    bytes.extend_from_slice(key);
+    let mut bytes = smallvec::SmallVec::<u8, 256>::new();
+    bytes.extend_from_slice_copy(&bucket.to_be_bytes());
+    bytes.extend_from_slice_copy(&xxh3_64(body).to_be_bytes());
+    bytes.extend_from_slice_copy(key);
     xxh3_64(&bytes)
 }
 

@@ -42,7 +42,7 @@ pub struct ClientTime {
     /// When the last sample arrived, by the monotonic clock.
     sampled_ms: u64,
     /// The oldest first.
-    votes: SmallVec<[Vote; VOTES_MAX]>,
+    votes: SmallVec<Vote, VOTES_MAX>,
     is_single_node: bool,
 }
 
@@ -133,7 +133,7 @@ impl ClientTime {
 
     fn count_votes(&mut self) {
         let offset = |vote: &Vote| vote.correction_ms - self.correction_ms;
-        let mut offsets: SmallVec<[i64; VOTES_MAX]> = self.votes.iter().map(offset).collect();
+        let mut offsets: SmallVec<i64, VOTES_MAX> = self.votes.iter().map(offset).collect();
         let median = median(&mut offsets);
         let agree = |a: i64, b: i64| a.abs_diff(b) <= AGREE_MS;
         let change_ms = match (&offsets[..], self.confidence) {

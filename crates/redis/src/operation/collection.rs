@@ -274,7 +274,7 @@ impl Key {
         let random = &mut ChaCha8Rng::seed_from_u64(self.next_seed());
         let all = Vec::from_iter(collection.positions());
         match usize::try_from(count) {
-            Ok(count) => all.choose_multiple(random, count).copied().collect(),
+            Ok(count) => all.sample(random, count).copied().collect(),
             Err(_) => (count..0)
                 .map_while(|_| all.choose(random).copied())
                 .collect(),

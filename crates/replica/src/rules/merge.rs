@@ -318,7 +318,7 @@ fn restore(
     let fresher =
         |stored: &Stored, copy: &Copy| stored.head.freshness(&copy.head) == Ordering::Greater;
     if let (Some(copy), Ok(Some(stored))) = (copy, &current) {
-        let replaced = Some(stored.head.version).filter(|_| !fresher(stored, copy));
+        let replaced = (!fresher(stored, copy)).then_some(stored.head.version);
         draft.overwrites.replace(replaced, &copy.head.version);
     }
     match (copy, current) {

@@ -255,7 +255,7 @@ impl Replica {
         // the first read of each key would have to settle it.
         if let Some((accepted, value)) = accepted {
             acceptor.adopt(&accepted);
-            streamed = Some(value).filter(|_| acceptor.accepted() != current.accepted());
+            streamed = (acceptor.accepted() != current.accepted()).then_some(value);
         }
         if !fault!(self, PromisesLeft) {
             acceptor.promise_too(promised);

@@ -383,12 +383,8 @@ impl Replica {
             }
         })?;
         let own_key = assign.replicas.is_empty().then_some(&assign.key[..]);
-        let grown = super::quota::refuse_growth(
-            context,
-            (assign.bucket, own_key),
-            before,
-            record.value_bytes() as u64,
-        );
+        let after = record.value_bytes() as u64;
+        let grown = super::quota::refuse_growth(context, (assign.bucket, own_key), before, after);
         if let (Some(refusal), Put::Assigned(_)) = (grown, &put) {
             return Err(refusal);
         }

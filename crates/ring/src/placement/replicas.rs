@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use std::collections::HashSet;
 
 /// A short list of nodes, stored inline up to five.
-pub type Nodes = SmallVec<[NodeId; 5]>;
+pub type Nodes = SmallVec<NodeId, 5>;
 
 /// The replicas of one key in one region, in preference list order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct RegionReplicas {
 }
 
 /// One list per region that has replicas, in the order of the view's regions.
-pub type Lists = SmallVec<[RegionReplicas; 1]>;
+pub type Lists = SmallVec<RegionReplicas, 1>;
 
 /// The replicas of one key in all regions, including the next ones of a joint partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,9 +52,9 @@ impl ReplicaSet {
         let most = usize::from(bucket.replicas);
         match three(view, partition).filter(|_| most > 0) {
             Some([first, second, third]) => {
-                let nodes = [first, second, third, NodeId(0), NodeId(0)];
-                let nodes = Nodes::from_buf_and_len(nodes, most.min(3));
-                let regions = Lists::from_buf([RegionReplicas { region: 0, nodes }]);
+                let mut nodes = Nodes::from([first, second, third]);
+                nodes.truncate(most);
+                let regions = Lists::from([RegionReplicas { region: 0, nodes }]);
                 Self::stable(regions, view.table.lists_epoch(partition))
             }
             None => Self::of_any(view, Layout::of(view, bucket), partition),
@@ -146,7 +146,7 @@ impl ReplicaSet {
     pub fn only(&self, region: usize) -> Option<Self> {
         let only = |lists: &Lists| {
             let list = lists.iter().find(|list| list.region == region)?;
-            Some(Lists::from_buf([list.clone()]))
+            Some(Lists::from([list.clone()]))
         };
         let next = match self.next.as_deref() {
             Some(next) => Some(Box::new(only(next)?)),

@@ -16,7 +16,7 @@ use annulet_ring::metadata::{apply, propose_join, propose_member};
 use annulet_ring::placement::replicas::{current_lists, next_lists};
 use annulet_ring::rebalance::controller::{Controller, Effect, Look};
 use annulet_ring::rebalance::reconcile;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;

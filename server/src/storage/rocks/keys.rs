@@ -10,7 +10,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// A key as RocksDB holds it. Usual keys need no allocation.
-pub(super) type DiskKey = SmallVec<[u8; 64]>;
+pub(super) type DiskKey = SmallVec<u8, 64>;
 
 const HASH_BYTES: usize = 8;
 const BUCKET_BYTES: usize = 4;
@@ -27,7 +27,7 @@ pub(super) const UNUSED_NOTE: [u8; 2] = [0xff, b'u'];
 /// The key under which RocksDB holds an entry. A key that is too short to name a bucket is
 /// unchanged.
 pub(super) fn on_disk(family: Family, key: &[u8]) -> DiskKey {
-    let mut key = DiskKey::from_slice(key);
+    let mut key = DiskKey::from(key);
     if family == Family::Records
         && let Some(head) = key.get_mut(..HEAD_BYTES)
     {

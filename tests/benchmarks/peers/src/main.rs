@@ -54,7 +54,7 @@ async fn run(args: &Args) -> Result<Tally, String> {
     }
     // The peers' clients use the process's default crypto provider. Install the one that Annulet's
     // client uses, so that TLS costs the same for all.
-    rustls::crypto::ring::default_provider()
+    annulet_net::tls_provider()
         .install_default()
         .map_err(|_| "a provider of cryptography is installed already")?;
     let credentials = credentials(args)?;

@@ -49,7 +49,11 @@ fn listed(types: &str, before: &str) -> BTreeSet<String> {
     let parts: Vec<_> = rest.split(['"', '\'']).collect();
     // Each word follows a separator.
     let is_between = |text: &str| text.chars().all(|letter| " \n|,".contains(letter));
-    let pairs = parts.chunks_exact(2).take_while(|pair| is_between(pair[0]));
+    let pairs = parts
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .take_while(|pair| is_between(pair[0]));
     pairs.map(|pair| pair[1].to_owned()).collect()
 }
 

@@ -20,7 +20,7 @@ use annulet_protocol::siblings::Write;
 use annulet_protocol::time::Sample;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 /// The mode of a key's bucket, and the key's number.

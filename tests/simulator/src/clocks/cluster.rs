@@ -22,7 +22,7 @@ use annulet_replica::storage::{Family, Store};
 use annulet_ring::cluster::Plan;
 use annulet_ring::peers::heartbeat::INTERVAL_MS;
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ use annulet_coordinator::lww::fill::{FreshAt, Plan};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::time::client::CLOSE_MS;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 const KEY: Key = (Mode::Lww, 0);
 const STEPS: u64 = 600;

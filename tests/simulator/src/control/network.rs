@@ -4,7 +4,7 @@
 //! again after a timeout that doubles, so loss shows as delay, and as requests that time out.
 //! Bandwidth is unlimited.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// The bytes in both directions to open and close a connection with a full mutual TLS handshake.

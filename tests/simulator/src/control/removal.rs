@@ -21,7 +21,7 @@ use annulet_ring::rebalance::controller::{EVERY_MS, leads, limits};
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use failures::Failures;
 pub use faults::Fault;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

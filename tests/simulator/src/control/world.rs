@@ -19,7 +19,7 @@ use annulet_ring::peers::overlay::Overlay;
 use annulet_ring::peers::survey::{BUDGET_MS, whole_cluster};
 use annulet_ring::rebalance::auto_remove::is_removable;
 use annulet_ring::rebalance::controller::QUESTION_MS;
-use rand::Rng;
+use rand::RngExt;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 

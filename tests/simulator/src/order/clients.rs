@@ -15,7 +15,7 @@ use annulet_protocol::view::View;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::metadata::{self, Relation};
 use annulet_ring::placement::planner::Limits;
 use annulet_ring::rebalance::reconcile::{self, Missing};
-use rand::Rng;
+use rand::RngExt;
 
 /// The maximum number of nodes in a run, including those that have left.
 const SERVERS_MAX: usize = 9;

@@ -129,8 +129,8 @@ impl State {
         let [closed, gathered, raised] = [self.closed, self.gathered, self.raised].map(u32::from);
         push(closed << 16 | gathered << 8 | raised);
         let mut bytes = [0; 4 * (6 + 2 * OPS_MAX + 2 * ATTEMPTS_MAX + 2)];
-        for (to, word) in bytes.chunks_exact_mut(4).zip(words) {
-            to.copy_from_slice(&word.to_le_bytes());
+        for (to, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
+            *to = word.to_le_bytes();
         }
         xxh3_128(&bytes)
     }

@@ -220,8 +220,8 @@ impl Search<'_> {
             Step::Crash => self.crash(&mut state),
             Step::Compare => {
                 state.recovering = false;
-                for from in 1..REPLICAS {
-                    self.take(&mut state, CRASHER, before.records[from]);
+                for record in &before.records[1..REPLICAS] {
+                    self.take(&mut state, CRASHER, *record);
                 }
             }
             Step::Wait => {

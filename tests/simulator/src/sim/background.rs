@@ -25,7 +25,7 @@ use annulet_replica::rules::Task;
 use annulet_replica::size_limit::recency::Recency;
 use annulet_replica::workers::{self, Driver, Kind, Outcome, Settings, Shared};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between two runs of the background tasks.
@@ -188,6 +188,7 @@ impl World {
         for kind in Kind::ALL {
             self.run_worker(server, *kind);
         }
+        self.divide_groups(server);
         self.heartbeat_one(server);
         self.heartbeat_members(server);
         self.finish_proposal(server);

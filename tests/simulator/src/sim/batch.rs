@@ -23,7 +23,7 @@ use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::view::View;
 use annulet_ring::quorum;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};

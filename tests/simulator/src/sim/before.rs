@@ -29,7 +29,7 @@ use annulet_replica::storage::layout::siblings::{self as layout, Marks};
 use annulet_replica::storage::{self, Family, Store};
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 

@@ -26,7 +26,7 @@ use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
 use annulet_ring::rebalance::cleanup::{draining, is_awaited};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand_chacha::ChaCha8Rng;
 
@@ -96,7 +96,7 @@ impl World {
             None => {
                 let least = scenario.least_replicas_after_move(bucket);
                 let count = *[0, 1, 1, 2].choose(rng).expect("not empty");
-                let tables = view.table.regions.choose_multiple(rng, count);
+                let tables = view.table.regions.sample(rng, count);
                 let regions = tables.map(|table| table.region.clone()).collect();
                 (rng.random_range(1..=5).max(least), regions)
             }

@@ -17,7 +17,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 fn side(is_read: bool) -> Side {

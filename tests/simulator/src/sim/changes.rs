@@ -15,7 +15,7 @@ use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
 use annulet_ring::metadata::{self, Rejection};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 /// Timeout for one answer.
 pub(crate) const TIMEOUT_US: Micros = 200_000;

@@ -27,7 +27,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Source};
 use annulet_protocol::view::View;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

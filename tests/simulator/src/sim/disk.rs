@@ -5,7 +5,7 @@ use super::world::{Event, World};
 use annulet_protocol::message::Answer;
 use annulet_replica::storage::durability::SyncPoint;
 use annulet_replica::storage::memory::Mark;
-use rand::Rng;
+use rand::RngExt;
 
 impl World {
     pub(crate) fn sync_due(&mut self, server: usize, life: u32) {

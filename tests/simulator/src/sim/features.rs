@@ -8,7 +8,7 @@ use super::{Fault, Options};
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::ChangeId;
 use annulet_ring::metadata::features::Reports;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// The random stream that completes scenarios. Any would work, but with this one nearly all seeds

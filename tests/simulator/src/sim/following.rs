@@ -22,7 +22,7 @@ use annulet_ring::rebalance::cleanup;
 use annulet_ring::rebalance::controller::{Effect, Findings, Look};
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, HeartbeatRound, Objection, StoreIncarnations};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Store};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -16,7 +16,7 @@ use annulet_replica::storage::Store;
 use annulet_ring::placement::planner::zone_limit;
 use annulet_ring::placement::replicas::next_lists;
 use annulet_ring::rebalance::controller;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};

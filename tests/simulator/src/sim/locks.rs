@@ -22,7 +22,7 @@ use super::world::{Event, STRONG, World};
 use annulet_coordinator::strong::lease::queue::{Obstacle, Queue};
 use annulet_ring::quorum::majority;
 use oracle::Ledger;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeMap;
 use task::{Input, Task};

@@ -13,7 +13,7 @@ use annulet_protocol::view::MemberState;
 use annulet_replica::metadata::resync;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::storage::Store;
-use rand::Rng;
+use rand::RngExt;
 
 impl Server {
     /// Whether it has crashed, and has not recovered all its ranges and its metadata since.

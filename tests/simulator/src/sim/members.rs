@@ -19,7 +19,7 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::storage::Store;
 use annulet_ring::metadata::{self, Rejection};
 use annulet_ring::rebalance::controller::Controller;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use std::collections::VecDeque;
 use std::ops::Range;

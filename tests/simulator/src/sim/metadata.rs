@@ -24,7 +24,7 @@ use annulet_replica::storage::{Batch, Family, Store};
 use annulet_ring::metadata::Relation;
 use annulet_ring::metadata::proposer::Question;
 use annulet_ring::rebalance::controller::Controller;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

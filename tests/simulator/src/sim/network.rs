@@ -2,7 +2,7 @@
 //! messages between nodes.
 
 use super::scenario::{Micros, Rates};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
 

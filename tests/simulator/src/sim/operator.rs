@@ -11,7 +11,7 @@ use annulet_protocol::ids::Incarnation;
 use annulet_protocol::view::View;
 use annulet_replica::rules::overwritten::Overwritten;
 use annulet_replica::storage::{Family, Store};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use annulet_protocol::register::{Change, Condition, Register, Turn};
 use annulet_protocol::timestamp::Stamp;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 const GAP_US: u64 = 20_000;
 

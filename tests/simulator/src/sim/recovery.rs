@@ -22,7 +22,7 @@ use annulet_replica::storage::Store;
 use annulet_ring::metadata::Relation;
 use annulet_ring::metadata::recovery::{Effect, Outcome, Recovery};
 use annulet_ring::quorum::majority;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::collections::VecDeque;
 use std::ops::Range;

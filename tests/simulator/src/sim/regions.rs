@@ -12,7 +12,7 @@ use annulet_replica::hints::forward::queue::{self, Queued};
 use annulet_ring::placement::layout::Layout;
 use annulet_ring::rebalance::cleanup::is_awaited;
 use annulet_ring::rebalance::sources::is_local;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Scenario {
 pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
     for bucket in &view.buckets {
         let count = *[0, 0, 1, 2].choose(rng).expect("not empty");
-        let tables = view.table.regions.choose_multiple(rng, count);
+        let tables = view.table.regions.sample(rng, count);
         let mut homes: Vec<_> = tables.map(|table| table.region.clone()).collect();
         homes.sort_unstable();
         view.tip.features.set_bucket_regions(bucket.number, homes);

@@ -69,7 +69,7 @@ impl World {
         }
     }
 
-    /// Counts the listings of less than a leaf of depth 0.
+    /// Counts the listings of less than a leaf of depth 0, and the comparisons of blocks.
     pub(crate) fn count_deep_listings(&mut self, server: usize, operations: &[Operation]) {
         let leaves = u64::from(self.servers[server].view.table.partitions) * LEAVES as u64;
         for operation in operations {
@@ -78,6 +78,17 @@ impl World {
             {
                 self.coverage.hit("features", "deep_leaf_listed");
             }
+            if let Operation::Repair(RepairQuestion::Blocks(_)) = operation {
+                self.coverage.hit("groups", "blocks_compared");
+            }
+        }
+    }
+
+    /// Divides key groups into blocks, as the checkpoint worker does on a real node.
+    pub(crate) fn divide_groups(&mut self, server: usize) {
+        let divisions = self.servers[server].fingerprints.divisions();
+        if !divisions.is_empty() {
+            self.maintain(server, Maintenance::Divide(divisions));
         }
     }
 

@@ -9,7 +9,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_replica::repair::anti_entropy::Timing;
 use annulet_replica::repair::fingerprints::Sizing;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 

@@ -5,7 +5,7 @@ use super::server::Return;
 use super::world::{Event, World};
 use annulet_protocol::message::{Operation, Request, Source};
 use annulet_replica::fair::{FairQueue, Flow, Size};
-use rand::Rng;
+use rand::RngExt;
 
 /// A request that waits.
 #[derive(Debug)]

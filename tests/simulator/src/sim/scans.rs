@@ -25,7 +25,7 @@ use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::view::View;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

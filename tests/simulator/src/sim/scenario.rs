@@ -7,7 +7,7 @@ use super::world::{GROUP, HASTY, NARROW, SIBLINGS, member};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::view::Member;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 

@@ -39,7 +39,7 @@ use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Family, Store};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::sync::Arc;
 
 /// Interval between the syncs of writes that are acknowledged before they are durable.

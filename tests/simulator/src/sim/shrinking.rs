@@ -11,7 +11,7 @@ use super::world::{Event, GROUP, SIBLINGS, STRONG, World};
 use annulet_protocol::bucket_move::MoveBucket;
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::BucketCommand;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 

@@ -18,7 +18,7 @@ use annulet_protocol::view::View;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::memory::MemoryStore;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::{BTreeMap, BTreeSet};
 

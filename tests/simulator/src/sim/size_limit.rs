@@ -14,7 +14,7 @@ use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
 use annulet_protocol::view::View;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::workers::{Lane, Request, brake};
-use rand::Rng;
+use rand::RngExt;
 
 const EVICTING: [u32; 3] = [GROUP, LAZY, NARROW];
 const WITH_QUOTA: [u32; 3] = [3, SIBLINGS, STRONG[0]];

@@ -12,7 +12,7 @@ use annulet_protocol::metadata::{EpochRecord, ListChange};
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_ring::placement::replicas::{current_lists, next_lists};
-use rand::Rng;
+use rand::RngExt;
 
 /// The size of one copy of the data, and the reserve of each disk.
 const COPY_BYTES: u64 = 64_000;

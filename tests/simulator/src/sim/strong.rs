@@ -26,7 +26,7 @@ use annulet_replica::storage::{Family, Store};
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{Side, majority};
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 /// The most writes per key that are resolved at the end of a run, oldest first.

@@ -15,7 +15,7 @@ use annulet_replica::storage::layout::register::{Stored, StoredRegister};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::workers::Kind;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;

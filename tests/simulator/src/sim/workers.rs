@@ -20,7 +20,7 @@ use annulet_replica::workers::{
     Action, Driver, Kind, Lane, Node, Notice, Outcome, Request, Runner, Settings, Worker,
 };
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 

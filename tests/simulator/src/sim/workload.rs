@@ -16,7 +16,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::record::Origin;
 use annulet_ring::quorum;
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 /// The time from the last operation until fault injection stops.

@@ -1,7 +1,7 @@
 //! Simulated disks: syncs that a test holds back, and power cuts. `power.c` is the nodes' side.
 
 use super::{Cluster, wal};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::HashMap;
 use std::fs;
 use std::path::PathBuf;
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Applies a power cut to the logs of a killed node. Returns the number of unsynced bytes.
-    pub fn cut_power(&self, node: usize, cut: Cut, random: &mut impl Rng) -> usize {
+    pub fn cut_power(&self, node: usize, cut: Cut, random: &mut impl RngExt) -> usize {
         self.release_syncs(node);
         let lines = fs::read_to_string(self.disk_state(node, "synced")).unwrap_or_default();
         let synced: HashMap<_, _> = lines.lines().filter_map(parse_sync).collect();

@@ -24,7 +24,7 @@ pub fn tls(cluster: &Cluster, name: Option<&str>) -> Arc<ClientConfig> {
     for authority in chain(&certs.join("ca.pem")) {
         roots.add(authority).expect("a valid CA");
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(annulet_net::tls_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("supported TLS versions")

@@ -9,7 +9,7 @@ use annulet_history::Outcome;
 use annulet_tests::cluster::calls::{read_at, replicas, until, until_within, write_at};
 use annulet_tests::cluster::checks::Checks;
 use annulet_tests::cluster::{Cluster, Options, binary};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 use std::collections::HashSet;

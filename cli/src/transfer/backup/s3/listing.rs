@@ -54,7 +54,7 @@ fn filter(listing: &[u8]) -> Result<Vec<u8>, quick_xml::DeError> {
         let start = reader.buffer_position() as usize;
         let is_entry = match reader.read_event()? {
             Event::Eof => return Ok(kept),
-            Event::Start(tag) if matches!(&*tag, b"Contents" | b"CommonPrefixes") => {
+            Event::Start(tag) if matches!(&*tag, "Contents" | "CommonPrefixes") => {
                 reader.read_to_end(tag.name())?;
                 true
             }

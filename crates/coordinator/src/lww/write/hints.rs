@@ -192,4 +192,4 @@ impl Fallbacks {
 }
 
 /// Replicas that need a hint.
-pub(super) type Missing = SmallVec<[NodeId; 3]>;
+pub(super) type Missing = SmallVec<NodeId, 3>;

@@ -6,7 +6,7 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::timestamp::Stamp;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const BUCKET: u32 = 1;

@@ -710,7 +710,7 @@ fn batch_read_budget_counts_records_with_empty_values() {
     };
     let mut records: Vec<_> = (0..1 << 13).map(alone).collect();
     while records.len() > 1 {
-        let pairs = records.chunks_exact(2);
+        let pairs = records.as_chunks::<2>().0.iter();
         records = pairs.map(|pair| pair[0].merge(&pair[1])).collect();
     }
     let mut rig = Rig::new();

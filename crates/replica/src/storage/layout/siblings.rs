@@ -85,19 +85,19 @@ pub fn encode_separate(record: &Siblings, separate: Separate, marks: Marks) -> B
 }
 
 /// The prefix that precedes the record.
-fn head(marks: Marks, separate: Option<Separate>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
+fn head(marks: Marks, separate: Option<Separate>) -> SmallVec<u8, HEAD_BYTES_MAX> {
     let Marks { tenure, changed } = marks;
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
     let flags = flag(separate.is_some(), SEPARATE)
         | flag(tenure.is_some(), TENURE)
         | flag(changed.is_some(), CHANGED);
-    let mut head = SmallVec::from_slice(&[FORMAT, flags]);
+    let mut head = SmallVec::from([FORMAT, flags]);
     for stamp in [tenure, changed].into_iter().flatten() {
-        head.extend_from_slice(&stamp.0.to_be_bytes());
+        head.extend_from_slice_copy(&stamp.0.to_be_bytes());
     }
     if let Some(separate) = separate {
-        head.extend_from_slice(&separate.checksum.to_be_bytes());
-        head.extend_from_slice(&separate.value_bytes.to_be_bytes());
+        head.extend_from_slice_copy(&separate.checksum.to_be_bytes());
+        head.extend_from_slice_copy(&separate.value_bytes.to_be_bytes());
     }
     head
 }

@@ -591,7 +591,7 @@ fn finished_moves_are_closed_together_unless_the_step_is_urgent() {
             if let MetadataAnswer::Copied(report) = &mut said {
                 report.over = view.table.joint.iter().take(done).map(place).collect();
             }
-            Some(said).filter(|_| Some(node) != down)
+            (Some(node) != down).then_some(said)
         };
         let mut controller = Controller::default();
         controller.handle_end(last, true, 0);

@@ -7,7 +7,7 @@ use crate::control::world::World;
 use annulet_protocol::auto_remove::SetMaintenance;
 use annulet_protocol::members::MemberCommand;
 use annulet_ring::peers::heartbeat::{Heartbeats, INTERVAL_MS};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::{BTreeMap, BTreeSet};
 

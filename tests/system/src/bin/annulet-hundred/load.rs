@@ -121,7 +121,7 @@ impl Drop for Load {
 async fn write(bucket: Bucket, writer: usize, written: Arc<Mutex<Written>>) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    for number in 0u64.. {
+    for number in 0..u64::MAX {
         ticks.tick().await;
         put(&bucket, format!("{writer}/{number}"), &written).await;
     }

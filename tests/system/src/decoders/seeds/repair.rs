@@ -11,12 +11,13 @@ use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport, RepairRequest,
 };
 use annulet_protocol::repair::{
-    Buckets, Confirm, Confirmed, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey,
-    Parts, Pending, RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States,
+    BlockFingerprints, Blocks, Buckets, Confirm, Confirmed, FANOUT, Fetch, Fetched, FormerReplica,
+    List, Listed, ListedKey, Parts, Pending, RangeId, RangeState, Ranges, RepairAnswer,
+    RepairQuestion, States,
 };
 use annulet_protocol::timestamp::Stamp;
 
-fn questions() -> [(&'static str, RepairQuestion); 7] {
+fn questions() -> [(&'static str, RepairQuestion); 8] {
     let bucket = BUCKET;
     let from = KeyHash(0);
     let until = KeyHash(u64::MAX);
@@ -57,6 +58,15 @@ fn questions() -> [(&'static str, RepairQuestion); 7] {
             }),
         ),
         (
+            "repair_blocks",
+            RepairQuestion::Blocks(Blocks {
+                bucket,
+                position: from,
+                after: KEY,
+                ends: vec![KEY],
+            }),
+        ),
+        (
             "repair_versions",
             RepairQuestion::Versions(Buckets {
                 buckets: vec![bucket],
@@ -68,7 +78,7 @@ fn questions() -> [(&'static str, RepairQuestion); 7] {
     ]
 }
 
-fn answers() -> [(&'static str, RepairAnswer); 7] {
+fn answers() -> [(&'static str, RepairAnswer); 8] {
     let state = RangeState {
         fingerprint: Some(7),
         closed: Stamp::at(30),
@@ -118,6 +128,12 @@ fn answers() -> [(&'static str, RepairAnswer); 7] {
         fingerprints: vec![4],
     };
     [
+        (
+            "repair_block_fingerprints",
+            RepairAnswer::Blocks(BlockFingerprints {
+                fingerprints: vec![Some(1), None],
+            }),
+        ),
         ("repair_confirmed", RepairAnswer::Confirmed(confirmed)),
         ("repair_formers", RepairAnswer::States(moving)),
         ("repair_pending", RepairAnswer::Pending(pending)),

@@ -23,7 +23,7 @@ pub(super) fn client(url: &Url, args: &RedisArgs) -> Result<ClientConnection, Fa
         Failure::usage(format!("cannot set up TLS for Redis: {error}"))
             .advise("check --redis-ca, --redis-cert and --redis-key")
     };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(annulet_net::tls_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder
         .with_safe_default_protocol_versions()

@@ -2,7 +2,7 @@
 
 use super::shape;
 use crate::transfer::import::rows::{Position, Rows};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::io::Cursor;
 

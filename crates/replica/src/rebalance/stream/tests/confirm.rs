@@ -79,7 +79,7 @@ fn the_rest_of_a_key_group_is_read_by_key_without_asking_for_its_first_page() {
     let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     let mut drain = Drain::default();
     for is_first in [true, false] {
-        let round = begin(&mut cluster, &mut drain, &noted, NOW_MS);
+        let round = begin(&cluster, &mut drain, &noted, NOW_MS);
         let (_, operations) = round.questions().next().unwrap();
         assert_eq!(matches!(operations[..], [Operation::Repair(_)]), is_first);
         assert_eq!(operations.len(), 1);

@@ -8,7 +8,7 @@ use crate::workers::tests::{node, settings};
 use crate::workers::{self, Outcome, Runner, Shared};
 use annulet_protocol::group::{BucketGroups, GROUP_BYTES_DEFAULT};
 use annulet_protocol::repair::Blocks;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const RECORDS: usize = 4_000;
@@ -248,7 +248,7 @@ fn write_at_random(cluster: &mut Cluster, random: &mut ChaCha8Rng, model: &mut M
         format!("{group}/{}", random.random_range(0..150))
     };
     let value = "v".repeat(random.random_range(0..300));
-    let value = Some(&*value).filter(|_| random.random_bool(0.75));
+    let value = random.random_bool(0.75).then_some(&*value);
     let first = random.random_range(0..3);
     let count = [1, 2, 3, 3, 3, 3][random.random_range(0..6)];
     let to = Vec::from_iter((first..first + count).map(|index| REPLICAS[index % 3]));

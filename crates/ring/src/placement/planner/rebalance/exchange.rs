@@ -16,7 +16,7 @@
 //! nodes. Ties are broken at random, so that each node shares lists with a mix of other nodes.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::super::zones::shuffle;
 use super::super::{MAX_LIST_LENGTH, NONE, Region};
