@@ -104,4 +104,6 @@ class Spread:
 
 
 def _sample(fields: dict[str, Any]) -> Sample:
-    return Sample(**fields | {"tuning": fields["tuning"] and Tuning(**fields["tuning"])})
+    fields = dict(fields)
+    fields["tuning"] = fields["tuning"] and Tuning(**fields["tuning"])
+    return Sample(**fields)

@@ -337,8 +337,10 @@ impl Needed<'_> {
         let file = format!("{} of bucket {}", self.listed.name, policy.name);
         let directory = self.directory();
         Fault {
-            failure: directory.map_or_else(|failure| failure, |at| at.corrupt(&file, why)),
-            damage: self.damage().ok().map(Box::new),
+            failure: Box::new(
+                directory.map_or_else(|failure| failure, |at| at.corrupt(&file, why)),
+            ),
+            damage: self.damage().ok(),
         }
     }
 }

@@ -14,9 +14,9 @@ use std::collections::{HashMap, HashSet};
 
 /// The failure to read a chunk.
 pub(super) struct Fault {
-    pub(super) failure: Failure,
+    pub(super) failure: Box<Failure>,
     /// `None` if the file may be intact, as after a network error.
-    pub(super) damage: Option<Box<Damage>>,
+    pub(super) damage: Option<Damage>,
 }
 
 /// A corrupt or missing file.
@@ -31,14 +31,14 @@ impl Fault {
         if let Some(damage) = self.damage {
             damage.record().await.ok();
         }
-        self.failure
+        *self.failure
     }
 }
 
 impl From<Failure> for Fault {
     fn from(failure: Failure) -> Self {
         Self {
-            failure,
+            failure: Box::new(failure),
             damage: None,
         }
     }

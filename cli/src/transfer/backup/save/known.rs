@@ -92,7 +92,7 @@ impl TagFiles<'_> {
             return Err(store.corrupt(&file.name, "the file is missing or truncated"));
         }
         let tags = self.base.backup.tags(policy, chunk).await;
-        tags.map_err(|fault| fault.failure)
+        tags.map_err(|fault| *fault.failure)
     }
 }
 
