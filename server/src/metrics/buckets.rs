@@ -132,8 +132,6 @@ impl Series {
     }
 }
 
-/// The encoder writes label values as they are, and a bucket's name can have any character.
 fn labels(name: &str) -> Labels {
-    let escaped = name.replace('\\', r"\\").replace('"', r#"\""#);
-    [("bucket", escaped.replace('\n', r"\n"))]
+    [("bucket", name.to_owned())]
 }

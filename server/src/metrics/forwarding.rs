@@ -54,7 +54,7 @@ impl Forwarding {
         self.region_bytes.clear();
         for backlog in backlogs {
             let to = &Destination {
-                to_region: escaped(&backlog.region),
+                to_region: backlog.region.clone(),
             };
             let seconds = backlog.lag_ms as f64 / 1e3;
             self.region_lag_seconds.get_or_create(to).set(seconds);
@@ -63,13 +63,6 @@ impl Forwarding {
                 .set(gauge(backlog.bytes));
         }
     }
-}
-
-/// The encoder writes a label's value as it is.
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
 }
 
 #[cfg(test)]

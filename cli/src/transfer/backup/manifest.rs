@@ -393,7 +393,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn every_truncation_and_every_flipped_bit_is_refused() {
+    fn every_truncation_and_every_flipped_bit_outside_the_version_is_refused() {
         let (_, sealed) = seal(VERSION_MAX, &json!({ "buckets": ["a", 1] })).unwrap();
         assert!(unseal::<Value>(&sealed).is_ok());
         for at in 0..sealed.len() {
@@ -401,7 +401,12 @@ mod tests {
             for bit in 0..8 {
                 let mut altered = sealed.clone();
                 altered[at] ^= 1 << bit;
-                assert!(unseal::<Value>(&altered).is_err(), "byte {at}, bit {bit}");
+                // The checksum does not cover the version, and all known ones are read alike.
+                let is_version = sealed[..at].ends_with(br#""version": "#);
+                if let Ok(read) = unseal::<Value>(&altered) {
+                    assert!(is_version, "byte {at}, bit {bit}");
+                    assert_eq!(Ok(read), unseal(&sealed));
+                }
             }
         }
     }

@@ -65,10 +65,18 @@ impl Bench {
     }
 
     fn holds(&self, bytes: &[u8]) -> bool {
-        self.files("").iter().any(|name| {
+        let has = |name: &String| {
             let content = std::fs::read(self.directory.path().join(name)).unwrap_or_default();
             content.windows(bytes.len()).any(|part| part == bytes)
-        })
+        };
+        // A compaction may move the bytes to a file that the first listing lacks.
+        loop {
+            let files = self.files("");
+            let is_found = files.iter().any(has);
+            if is_found || files == self.files("") {
+                return is_found;
+            }
+        }
     }
 }
 
@@ -97,8 +105,9 @@ fn long_tier_an_erasure_makes_one_pass_during_writes_and_leaves_no_deleted_value
     let doomed = || (0..RECORDS).step_by(100);
     bench.write(doomed().map(|n| Change::Put(Family::Records, key(n), secret.clone())));
     bench.put(Family::Records, RECORDS..RECORDS + 2_000, RECORD_BYTES);
-    bench.delete(Family::Records, doomed());
+    // After the deletes, an ordinary compaction may drop the values at any time.
     assert!(bench.holds(&secret));
+    bench.delete(Family::Records, doomed());
     let mut next = 2 * RECORDS;
     bench.erase_in_one_pass(|| {
         bench.put(Family::Records, next..next + 20, RECORD_BYTES);

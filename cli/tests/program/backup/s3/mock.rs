@@ -96,7 +96,15 @@ fn serve(
         Some((DISCONNECT, _)) => return Ok(()),
         Some((EMPTY_LISTING, _)) => (200, list(&Objects::new(), &url)),
         Some((KEY_ERROR, code)) => {
-            let fields = format!("<Key>p/started.json</Key><Code>{code}</Code><Message/>");
+            let keys = String::from_utf8_lossy(&body);
+            let key = keys
+                .split("<Key>")
+                .nth(1)
+                .unwrap()
+                .split('<')
+                .next()
+                .unwrap();
+            let fields = format!("<Key>{key}</Key><Code>{code}</Code><Message/>");
             let reply = format!("<DeleteResult><Error>{fields}</Error></DeleteResult>");
             (200, reply.into())
         }
