@@ -79,7 +79,7 @@ def test_cache_page_renders_a_page_once(url: str, near: Any) -> None:
 
 def test_a_near_cache_is_off_by_default_and_shared_by_backends(scene: dict[str, Any]) -> None:
     options: dict[str, Any] = {"profile": scene["profiles"]["lonely"], "timeout": 2}
-    near = options | {"near_cache": NEAR}
+    near: dict[str, Any] = {**options, "near_cache": NEAR}
 
     def read() -> None:
         # Django makes a backend for each thread.

@@ -61,7 +61,8 @@ def _difference(own: Any, read: Any, path: str, may_convert: bool) -> str | None
         may_convert &= not pydantic_fields(type(own))
     else:
         return None if own == read else path
-    return next(filter(None, (_difference(*pair, may_convert) for pair in pairs)), None)
+    differences = (_difference(one, other, at, may_convert) for one, other, at in pairs)
+    return next(filter(None, differences), None)
 
 
 def _class(value: Any) -> Any:

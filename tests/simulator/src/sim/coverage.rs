@@ -450,6 +450,7 @@ const REQUIRED_OF_MEMBERS: &[(&str, &[&str])] = &[
 
 /// Required events in runs with anti-entropy.
 const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
+    ("groups", &["blocks_compared"]),
     (
         "purge",
         &[

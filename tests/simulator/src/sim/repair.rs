@@ -2,7 +2,7 @@
 
 use super::corruption::corrupt;
 use super::server::Server;
-use super::world::{HASTY, SIBLINGS, World};
+use super::world::{GROUP_PREFIX, HASTY, SIBLINGS, World};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::Operation;
 use annulet_protocol::repair::RepairQuestion;
@@ -84,9 +84,19 @@ impl World {
         }
     }
 
-    /// Divides key groups into blocks, as the checkpoint worker does on a real node.
+    /// Divides key groups into blocks, as the checkpoint worker does on a real node. No group here
+    /// grows enough to ask for them, so in runs with deep ranges all do.
     pub(crate) fn divide_groups(&mut self, server: usize) {
-        let divisions = self.servers[server].fingerprints.divisions();
+        if !self.scenario.has_deep_ranges {
+            return;
+        }
+        let at = &self.servers[server];
+        for number in at.view.buckets.iter().map(|bucket| bucket.number) {
+            if let Some(position) = at.view.hasher(number).group(GROUP_PREFIX.as_bytes()) {
+                at.fingerprints.want_blocks((number, position));
+            }
+        }
+        let divisions = at.fingerprints.divisions();
         if !divisions.is_empty() {
             self.maintain(server, Maintenance::Divide(divisions));
         }

@@ -90,7 +90,7 @@ struct Recent {
 
 impl Fingerprints {
     /// Has the blocks of a group built, unless it has them.
-    pub(crate) fn want_blocks(&self, group: GroupId) {
+    pub fn want_blocks(&self, group: GroupId) {
         let mut inner = self.lock();
         let range = range_of(group, inner.partitions);
         // Only a range with a summary reports the corruption that would make blocks wrong.
