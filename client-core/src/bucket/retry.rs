@@ -83,10 +83,18 @@ impl Bucket {
         let limit = self.left(attempt);
         let has_changed = match error.kind() {
             ErrorKind::InvalidInput => {
-                // A write to a bucket that has been replaced has no effect left.
+                let before = attempt.view.bucket_id(&self.name);
                 let is_newer = shared.has_newer_view(&attempt.view, attempt.began_us, limit);
-                let is_replaced = || self.id() != attempt.view.bucket_id(&self.name);
-                is_newer.await && self.id().is_some() && (was_not_applied || is_replaced())
+                let is_newer = is_newer.await;
+                if is_newer && before.is_some() && self.id().is_none() {
+                    // That view may come from a node that knows only of the bucket's deletion.
+                    let (view, now_us) = (shared.view(), shared.clock.mono_us());
+                    shared
+                        .has_newer_view(&view, now_us, self.left(attempt))
+                        .await;
+                }
+                // A write to a bucket that has been replaced has no effect left.
+                is_newer && self.id().is_some() && (was_not_applied || self.id() != before)
             }
             // An open breaker looks for a newer view in the background.
             ErrorKind::Unavailable if self.client.breaker().is_some_and(|b| b.is_open()) => false,

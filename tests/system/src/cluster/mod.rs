@@ -43,7 +43,7 @@ pub mod wal;
 pub mod wire;
 
 use annulet::{Client, Config, ConnectOptions, Profile};
-use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::features::MINIMUM;
 use node::Node;
 use relay::Relay;
 use std::path::{Path, PathBuf};
@@ -159,11 +159,12 @@ impl Cluster {
         })
         .await;
         calls::until("all nodes are at the highest feature level", async || {
-            let level = client.feature_status().await.level;
+            let status = client.feature_status().await;
             let epoch = client.view().epoch;
             let members = client.members().await.into_iter();
             let mut reports = members.filter_map(|member| member.report);
-            level == SUPPORTED && reports.all(|report| report.epoch >= epoch)
+            status.level >= status.target.max(MINIMUM)
+                && reports.all(|report| report.epoch >= epoch)
         })
         .await;
     }

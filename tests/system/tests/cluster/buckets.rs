@@ -243,13 +243,12 @@ async fn restart_keeps_the_metadata_log_and_ignores_cluster_file_buckets() {
     cluster.write_cluster_file(7, "[[bucket]]\nnumber = 9\nname = \"fresh\"\n");
     for node in 0..3 {
         cluster.restart(node).await;
-        assert!(
+        let is_logged = async || {
             cluster
                 .log(node)
-                .contains("ignoring part of the cluster file"),
-            "{}",
-            cluster.log(node)
-        );
+                .contains("ignoring part of the cluster file")
+        };
+        until("the node has logged what it ignores", is_logged).await;
     }
     let client = cluster.client().await;
     assert_eq!(client.view().epoch, raised + 2);

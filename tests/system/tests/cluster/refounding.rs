@@ -126,7 +126,9 @@ async fn a_stray_node_wins_no_client_even_during_an_outage() {
     let before = client.view();
     ALL.into_iter().for_each(|node| cluster.kill(node));
     cluster.found_again(&[0]).await;
+    // The old cluster has up to two epochs that raised its feature level.
     create(&cluster, ["a", "b"]);
+    create(&cluster, ["c", "d"]);
     let stray = cluster.client().await;
     assert!(stray.view().epoch > before.epoch);
     for number in 0..5 {
