@@ -46,6 +46,13 @@ fileprivate extension ForeignBytes {
             data: rawBufferPointer.baseAddress?.assumingMemoryBound(to: UInt8.self)
         )
     }
+
+    init(mutableRawBufferPointer: UnsafeMutableRawBufferPointer) {
+        self.init(
+            len: Int32(mutableRawBufferPointer.count),
+            data: mutableRawBufferPointer.baseAddress?.assumingMemoryBound(to: UInt8.self)
+        )
+    }
 }
 
 // Converter for `&[u8]` / `[ByRef] bytes` arguments.
@@ -84,6 +91,21 @@ fileprivate enum FfiConverterByRefBytes: FfiConverter {
 
     static func write(_ value: Data, into buf: inout [UInt8]) {
         fatalError("ByRef bytes cannot be written to a buffer: zero-copy &[u8] is only supported in argument position, not nested in records/options/etc.")
+    }
+}
+
+// Converter for `&mut [u8]` / `[ByMutRef] bytes` arguments.
+//
+// Zero-copy and foreign -> Rust only, like `FfiConverterByRefBytes`, but the
+// buffer is writable: Rust's writes through the pointer land directly in the
+// caller's `Data`. The scope-bound `lower(_:_body:)` takes the `Data` `inout`
+// and runs the full FFI call inside `withUnsafeMutableBytes`, whose pointer is
+// only valid for the closure's duration.
+fileprivate enum FfiConverterByMutRefBytes {
+    static func lower<R>(_ value: inout Data, _ body: (ForeignBytes) throws -> R) rethrows -> R {
+        return try value.withUnsafeMutableBytes { rawBuf in
+            try body(ForeignBytes(mutableRawBufferPointer: rawBuf))
+        }
     }
 }
 
@@ -1150,7 +1172,7 @@ public func FfiConverterTypeBucket_lift(_ handle: UInt64) throws -> Bucket {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucket_lower(_ value: Bucket) -> UInt64 {
+@Sendable public func FfiConverterTypeBucket_lower(_ value: Bucket) -> UInt64 {
     return FfiConverterTypeBucket.lower(value)
 }
 
@@ -1513,7 +1535,7 @@ public func FfiConverterTypeClient_lift(_ handle: UInt64) throws -> Client {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeClient_lower(_ value: Client) -> UInt64 {
+@Sendable public func FfiConverterTypeClient_lower(_ value: Client) -> UInt64 {
     return FfiConverterTypeClient.lower(value)
 }
 
@@ -1682,7 +1704,7 @@ public func FfiConverterTypeFill_lift(_ handle: UInt64) throws -> Fill {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeFill_lower(_ value: Fill) -> UInt64 {
+@Sendable public func FfiConverterTypeFill_lower(_ value: Fill) -> UInt64 {
     return FfiConverterTypeFill.lower(value)
 }
 
@@ -1834,7 +1856,7 @@ public func FfiConverterTypeLock_lift(_ handle: UInt64) throws -> Lock {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeLock_lower(_ value: Lock) -> UInt64 {
+@Sendable public func FfiConverterTypeLock_lower(_ value: Lock) -> UInt64 {
     return FfiConverterTypeLock.lower(value)
 }
 
@@ -1981,7 +2003,7 @@ public func FfiConverterTypeMerging_lift(_ handle: UInt64) throws -> Merging {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeMerging_lower(_ value: Merging) -> UInt64 {
+@Sendable public func FfiConverterTypeMerging_lower(_ value: Merging) -> UInt64 {
     return FfiConverterTypeMerging.lower(value)
 }
 
@@ -2121,7 +2143,7 @@ public func FfiConverterTypeScan_lift(_ handle: UInt64) throws -> Scan {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeScan_lower(_ value: Scan) -> UInt64 {
+@Sendable public func FfiConverterTypeScan_lower(_ value: Scan) -> UInt64 {
     return FfiConverterTypeScan.lower(value)
 }
 
@@ -2263,7 +2285,7 @@ public func FfiConverterTypeSession_lift(_ handle: UInt64) throws -> Session {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeSession_lower(_ value: Session) -> UInt64 {
+@Sendable public func FfiConverterTypeSession_lower(_ value: Session) -> UInt64 {
     return FfiConverterTypeSession.lower(value)
 }
 
@@ -2393,7 +2415,7 @@ public func FfiConverterTypeToken_lift(_ handle: UInt64) throws -> Token {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeToken_lower(_ value: Token) -> UInt64 {
+@Sendable public func FfiConverterTypeToken_lower(_ value: Token) -> UInt64 {
     return FfiConverterTypeToken.lower(value)
 }
 
@@ -2541,7 +2563,7 @@ public func FfiConverterTypeUpdate_lift(_ handle: UInt64) throws -> Update {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeUpdate_lower(_ value: Update) -> UInt64 {
+@Sendable public func FfiConverterTypeUpdate_lower(_ value: Update) -> UInt64 {
     return FfiConverterTypeUpdate.lower(value)
 }
 
@@ -2687,7 +2709,7 @@ public func FfiConverterTypeWatch_lift(_ handle: UInt64) throws -> Watch {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeWatch_lower(_ value: Watch) -> UInt64 {
+@Sendable public func FfiConverterTypeWatch_lower(_ value: Watch) -> UInt64 {
     return FfiConverterTypeWatch.lower(value)
 }
 
@@ -2705,10 +2727,12 @@ public struct BucketChanges: Equatable, Hashable {
     public var maxBytes: Double?
     public var evict: Bool?
     public var regions: [String]?
+    public var groupBy: String?
+    public var groupMaxBytes: Double?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?, regions: [String]?) {
+    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?, regions: [String]?, groupBy: String?, groupMaxBytes: Double?) {
         self.readLevel = readLevel
         self.writeLevel = writeLevel
         self.ttlMs = ttlMs
@@ -2716,6 +2740,8 @@ public struct BucketChanges: Equatable, Hashable {
         self.maxBytes = maxBytes
         self.evict = evict
         self.regions = regions
+        self.groupBy = groupBy
+        self.groupMaxBytes = groupMaxBytes
     }
 
     
@@ -2740,7 +2766,9 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
                 graceMs: FfiConverterOptionDouble.read(from: &buf), 
                 maxBytes: FfiConverterOptionDouble.read(from: &buf), 
                 evict: FfiConverterOptionBool.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf)
+                regions: FfiConverterOptionSequenceString.read(from: &buf), 
+                groupBy: FfiConverterOptionString.read(from: &buf), 
+                groupMaxBytes: FfiConverterOptionDouble.read(from: &buf)
         )
     }
 
@@ -2752,6 +2780,8 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
         FfiConverterOptionBool.write(value.evict, into: &buf)
         FfiConverterOptionSequenceString.write(value.regions, into: &buf)
+        FfiConverterOptionString.write(value.groupBy, into: &buf)
+        FfiConverterOptionDouble.write(value.groupMaxBytes, into: &buf)
     }
 }
 
@@ -2766,7 +2796,7 @@ public func FfiConverterTypeBucketChanges_lift(_ buf: RustBuffer) throws -> Buck
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucketChanges_lower(_ value: BucketChanges) -> RustBuffer {
+@Sendable public func FfiConverterTypeBucketChanges_lower(_ value: BucketChanges) -> RustBuffer {
     return FfiConverterTypeBucketChanges.lower(value)
 }
 
@@ -2823,7 +2853,7 @@ public func FfiConverterTypeBucketMoveOptions_lift(_ buf: RustBuffer) throws -> 
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucketMoveOptions_lower(_ value: BucketMoveOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeBucketMoveOptions_lower(_ value: BucketMoveOptions) -> RustBuffer {
     return FfiConverterTypeBucketMoveOptions.lower(value)
 }
 
@@ -2916,7 +2946,7 @@ public func FfiConverterTypeBucketMoveStatus_lift(_ buf: RustBuffer) throws -> B
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucketMoveStatus_lower(_ value: BucketMoveStatus) -> RustBuffer {
+@Sendable public func FfiConverterTypeBucketMoveStatus_lower(_ value: BucketMoveStatus) -> RustBuffer {
     return FfiConverterTypeBucketMoveStatus.lower(value)
 }
 
@@ -2938,10 +2968,12 @@ public struct BucketOptions: Equatable, Hashable {
     public var cache: Double?
     public var regions: [String]?
     public var ifAbsent: Bool
+    public var groupBy: String?
+    public var groupMaxBytes: Double?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?, ifAbsent: Bool) {
+    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?, ifAbsent: Bool, groupBy: String?, groupMaxBytes: Double?) {
         self.mode = mode
         self.replicas = replicas
         self.durability = durability
@@ -2955,6 +2987,8 @@ public struct BucketOptions: Equatable, Hashable {
         self.cache = cache
         self.regions = regions
         self.ifAbsent = ifAbsent
+        self.groupBy = groupBy
+        self.groupMaxBytes = groupMaxBytes
     }
 
     
@@ -2985,7 +3019,9 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
                 evict: FfiConverterOptionBool.read(from: &buf), 
                 cache: FfiConverterOptionDouble.read(from: &buf), 
                 regions: FfiConverterOptionSequenceString.read(from: &buf), 
-                ifAbsent: FfiConverterBool.read(from: &buf)
+                ifAbsent: FfiConverterBool.read(from: &buf), 
+                groupBy: FfiConverterOptionString.read(from: &buf), 
+                groupMaxBytes: FfiConverterOptionDouble.read(from: &buf)
         )
     }
 
@@ -3003,6 +3039,8 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.cache, into: &buf)
         FfiConverterOptionSequenceString.write(value.regions, into: &buf)
         FfiConverterBool.write(value.ifAbsent, into: &buf)
+        FfiConverterOptionString.write(value.groupBy, into: &buf)
+        FfiConverterOptionDouble.write(value.groupMaxBytes, into: &buf)
     }
 }
 
@@ -3017,7 +3055,7 @@ public func FfiConverterTypeBucketOptions_lift(_ buf: RustBuffer) throws -> Buck
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucketOptions_lower(_ value: BucketOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeBucketOptions_lower(_ value: BucketOptions) -> RustBuffer {
     return FfiConverterTypeBucketOptions.lower(value)
 }
 
@@ -3038,10 +3076,12 @@ public struct BucketPolicy: Equatable, Hashable {
     public var maxBytes: UInt64?
     public var evict: Bool
     public var regions: [String]
+    public var groupBy: String?
+    public var groupMaxBytes: UInt64?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64, maxBytes: UInt64?, evict: Bool, regions: [String]) {
+    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64, maxBytes: UInt64?, evict: Bool, regions: [String], groupBy: String?, groupMaxBytes: UInt64?) {
         self.name = name
         self.mode = mode
         self.replicas = replicas
@@ -3054,6 +3094,8 @@ public struct BucketPolicy: Equatable, Hashable {
         self.maxBytes = maxBytes
         self.evict = evict
         self.regions = regions
+        self.groupBy = groupBy
+        self.groupMaxBytes = groupMaxBytes
     }
 
     
@@ -3083,7 +3125,9 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
                 graceMs: FfiConverterUInt64.read(from: &buf), 
                 maxBytes: FfiConverterOptionUInt64.read(from: &buf), 
                 evict: FfiConverterBool.read(from: &buf), 
-                regions: FfiConverterSequenceString.read(from: &buf)
+                regions: FfiConverterSequenceString.read(from: &buf), 
+                groupBy: FfiConverterOptionString.read(from: &buf), 
+                groupMaxBytes: FfiConverterOptionUInt64.read(from: &buf)
         )
     }
 
@@ -3100,6 +3144,8 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
         FfiConverterOptionUInt64.write(value.maxBytes, into: &buf)
         FfiConverterBool.write(value.evict, into: &buf)
         FfiConverterSequenceString.write(value.regions, into: &buf)
+        FfiConverterOptionString.write(value.groupBy, into: &buf)
+        FfiConverterOptionUInt64.write(value.groupMaxBytes, into: &buf)
     }
 }
 
@@ -3114,7 +3160,7 @@ public func FfiConverterTypeBucketPolicy_lift(_ buf: RustBuffer) throws -> Bucke
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeBucketPolicy_lower(_ value: BucketPolicy) -> RustBuffer {
+@Sendable public func FfiConverterTypeBucketPolicy_lower(_ value: BucketPolicy) -> RustBuffer {
     return FfiConverterTypeBucketPolicy.lower(value)
 }
 
@@ -3235,7 +3281,7 @@ public func FfiConverterTypeConnectOptions_lift(_ buf: RustBuffer) throws -> Con
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeConnectOptions_lower(_ value: ConnectOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeConnectOptions_lower(_ value: ConnectOptions) -> RustBuffer {
     return FfiConverterTypeConnectOptions.lower(value)
 }
 
@@ -3292,7 +3338,7 @@ public func FfiConverterTypeCount_lift(_ buf: RustBuffer) throws -> Count {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeCount_lower(_ value: Count) -> RustBuffer {
+@Sendable public func FfiConverterTypeCount_lower(_ value: Count) -> RustBuffer {
     return FfiConverterTypeCount.lower(value)
 }
 
@@ -3371,7 +3417,7 @@ public func FfiConverterTypeEntry_lift(_ buf: RustBuffer) throws -> Entry {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeEntry_lower(_ value: Entry) -> RustBuffer {
+@Sendable public func FfiConverterTypeEntry_lower(_ value: Entry) -> RustBuffer {
     return FfiConverterTypeEntry.lower(value)
 }
 
@@ -3440,7 +3486,7 @@ public func FfiConverterTypeFillOptions_lift(_ buf: RustBuffer) throws -> FillOp
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeFillOptions_lower(_ value: FillOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeFillOptions_lower(_ value: FillOptions) -> RustBuffer {
     return FfiConverterTypeFillOptions.lower(value)
 }
 
@@ -3505,7 +3551,7 @@ public func FfiConverterTypeIncrementOptions_lift(_ buf: RustBuffer) throws -> I
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeIncrementOptions_lower(_ value: IncrementOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeIncrementOptions_lower(_ value: IncrementOptions) -> RustBuffer {
     return FfiConverterTypeIncrementOptions.lower(value)
 }
 
@@ -3562,7 +3608,7 @@ public func FfiConverterTypeLogRecord_lift(_ buf: RustBuffer) throws -> LogRecor
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeLogRecord_lower(_ value: LogRecord) -> RustBuffer {
+@Sendable public func FfiConverterTypeLogRecord_lower(_ value: LogRecord) -> RustBuffer {
     return FfiConverterTypeLogRecord.lower(value)
 }
 
@@ -3619,7 +3665,7 @@ public func FfiConverterTypeNumberedEvent_lift(_ buf: RustBuffer) throws -> Numb
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeNumberedEvent_lower(_ value: NumberedEvent) -> RustBuffer {
+@Sendable public func FfiConverterTypeNumberedEvent_lower(_ value: NumberedEvent) -> RustBuffer {
     return FfiConverterTypeNumberedEvent.lower(value)
 }
 
@@ -3629,21 +3675,17 @@ public func FfiConverterTypeNumberedEvent_lower(_ value: NumberedEvent) -> RustB
  */
 public struct Page: Equatable, Hashable {
     public var number: UInt64
-    /**
-     * `None` if the scan has finished.
-     */
-    public var entries: [ScanEntry]?
+    public var entries: [ScanEntry]
     public var cursor: String?
+    public var isLast: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(number: UInt64, 
-        /**
-         * `None` if the scan has finished.
-         */entries: [ScanEntry]?, cursor: String?) {
+    public init(number: UInt64, entries: [ScanEntry], cursor: String?, isLast: Bool) {
         self.number = number
         self.entries = entries
         self.cursor = cursor
+        self.isLast = isLast
     }
 
     
@@ -3663,15 +3705,17 @@ public struct FfiConverterTypePage: FfiConverterRustBuffer {
         return
             try Page(
                 number: FfiConverterUInt64.read(from: &buf), 
-                entries: FfiConverterOptionSequenceTypeScanEntry.read(from: &buf), 
-                cursor: FfiConverterOptionString.read(from: &buf)
+                entries: FfiConverterSequenceTypeScanEntry.read(from: &buf), 
+                cursor: FfiConverterOptionString.read(from: &buf), 
+                isLast: FfiConverterBool.read(from: &buf)
         )
     }
 
     public static func write(_ value: Page, into buf: inout [UInt8]) {
         FfiConverterUInt64.write(value.number, into: &buf)
-        FfiConverterOptionSequenceTypeScanEntry.write(value.entries, into: &buf)
+        FfiConverterSequenceTypeScanEntry.write(value.entries, into: &buf)
         FfiConverterOptionString.write(value.cursor, into: &buf)
+        FfiConverterBool.write(value.isLast, into: &buf)
     }
 }
 
@@ -3686,7 +3730,7 @@ public func FfiConverterTypePage_lift(_ buf: RustBuffer) throws -> Page {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypePage_lower(_ value: Page) -> RustBuffer {
+@Sendable public func FfiConverterTypePage_lower(_ value: Page) -> RustBuffer {
     return FfiConverterTypePage.lower(value)
 }
 
@@ -3743,7 +3787,7 @@ public func FfiConverterTypePair_lift(_ buf: RustBuffer) throws -> Pair {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypePair_lower(_ value: Pair) -> RustBuffer {
+@Sendable public func FfiConverterTypePair_lower(_ value: Pair) -> RustBuffer {
     return FfiConverterTypePair.lower(value)
 }
 
@@ -3816,7 +3860,7 @@ public func FfiConverterTypeProblem_lift(_ buf: RustBuffer) throws -> Problem {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeProblem_lower(_ value: Problem) -> RustBuffer {
+@Sendable public func FfiConverterTypeProblem_lower(_ value: Problem) -> RustBuffer {
     return FfiConverterTypeProblem.lower(value)
 }
 
@@ -3877,7 +3921,7 @@ public func FfiConverterTypeReadOptions_lift(_ buf: RustBuffer) throws -> ReadOp
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeReadOptions_lower(_ value: ReadOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeReadOptions_lower(_ value: ReadOptions) -> RustBuffer {
     return FfiConverterTypeReadOptions.lower(value)
 }
 
@@ -3950,7 +3994,7 @@ public func FfiConverterTypeScanEntry_lift(_ buf: RustBuffer) throws -> ScanEntr
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeScanEntry_lower(_ value: ScanEntry) -> RustBuffer {
+@Sendable public func FfiConverterTypeScanEntry_lower(_ value: ScanEntry) -> RustBuffer {
     return FfiConverterTypeScanEntry.lower(value)
 }
 
@@ -3965,16 +4009,22 @@ public struct ScanOptions: Equatable, Hashable {
     public var level: String?
     public var timeoutMs: Double?
     public var prefix: Data?
+    public var startAfter: Data?
+    public var reverse: Bool
+    public var limit: Int64?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(keysOnly: Bool, pageEntries: Int64?, cursor: String?, level: String?, timeoutMs: Double?, prefix: Data?) {
+    public init(keysOnly: Bool, pageEntries: Int64?, cursor: String?, level: String?, timeoutMs: Double?, prefix: Data?, startAfter: Data?, reverse: Bool, limit: Int64?) {
         self.keysOnly = keysOnly
         self.pageEntries = pageEntries
         self.cursor = cursor
         self.level = level
         self.timeoutMs = timeoutMs
         self.prefix = prefix
+        self.startAfter = startAfter
+        self.reverse = reverse
+        self.limit = limit
     }
 
     
@@ -3998,7 +4048,10 @@ public struct FfiConverterTypeScanOptions: FfiConverterRustBuffer {
                 cursor: FfiConverterOptionString.read(from: &buf), 
                 level: FfiConverterOptionString.read(from: &buf), 
                 timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                prefix: FfiConverterOptionData.read(from: &buf)
+                prefix: FfiConverterOptionData.read(from: &buf), 
+                startAfter: FfiConverterOptionData.read(from: &buf), 
+                reverse: FfiConverterBool.read(from: &buf), 
+                limit: FfiConverterOptionInt64.read(from: &buf)
         )
     }
 
@@ -4009,6 +4062,9 @@ public struct FfiConverterTypeScanOptions: FfiConverterRustBuffer {
         FfiConverterOptionString.write(value.level, into: &buf)
         FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
         FfiConverterOptionData.write(value.prefix, into: &buf)
+        FfiConverterOptionData.write(value.startAfter, into: &buf)
+        FfiConverterBool.write(value.reverse, into: &buf)
+        FfiConverterOptionInt64.write(value.limit, into: &buf)
     }
 }
 
@@ -4023,7 +4079,7 @@ public func FfiConverterTypeScanOptions_lift(_ buf: RustBuffer) throws -> ScanOp
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeScanOptions_lower(_ value: ScanOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeScanOptions_lower(_ value: ScanOptions) -> RustBuffer {
     return FfiConverterTypeScanOptions.lower(value)
 }
 
@@ -4096,7 +4152,7 @@ public func FfiConverterTypeWriteOptions_lift(_ buf: RustBuffer) throws -> Write
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeWriteOptions_lower(_ value: WriteOptions) -> RustBuffer {
+@Sendable public func FfiConverterTypeWriteOptions_lower(_ value: WriteOptions) -> RustBuffer {
     return FfiConverterTypeWriteOptions.lower(value)
 }
 
@@ -4161,7 +4217,7 @@ public func FfiConverterTypeWritten_lift(_ buf: RustBuffer) throws -> Written {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeWritten_lower(_ value: Written) -> RustBuffer {
+@Sendable public func FfiConverterTypeWritten_lower(_ value: Written) -> RustBuffer {
     return FfiConverterTypeWritten.lower(value)
 }
 
@@ -4232,7 +4288,7 @@ public func FfiConverterTypeCommitted_lift(_ buf: RustBuffer) throws -> Committe
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeCommitted_lower(_ value: Committed) -> RustBuffer {
+@Sendable public func FfiConverterTypeCommitted_lower(_ value: Committed) -> RustBuffer {
     return FfiConverterTypeCommitted.lower(value)
 }
 
@@ -4311,7 +4367,7 @@ public func FfiConverterTypeFailure_lift(_ buf: RustBuffer) throws -> Failure {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeFailure_lower(_ value: Failure) -> RustBuffer {
+@Sendable public func FfiConverterTypeFailure_lower(_ value: Failure) -> RustBuffer {
     return FfiConverterTypeFailure.lower(value)
 }
 
@@ -4385,7 +4441,7 @@ public func FfiConverterTypeRead_lift(_ buf: RustBuffer) throws -> Read {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeRead_lower(_ value: Read) -> RustBuffer {
+@Sendable public func FfiConverterTypeRead_lower(_ value: Read) -> RustBuffer {
     return FfiConverterTypeRead.lower(value)
 }
 
@@ -4464,7 +4520,7 @@ public func FfiConverterTypeResolved_lift(_ buf: RustBuffer) throws -> Resolved 
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeResolved_lower(_ value: Resolved) -> RustBuffer {
+@Sendable public func FfiConverterTypeResolved_lower(_ value: Resolved) -> RustBuffer {
     return FfiConverterTypeResolved.lower(value)
 }
 
@@ -4539,7 +4595,7 @@ public func FfiConverterTypeWrite_lift(_ buf: RustBuffer) throws -> Write {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-public func FfiConverterTypeWrite_lower(_ value: Write) -> RustBuffer {
+@Sendable public func FfiConverterTypeWrite_lower(_ value: Write) -> RustBuffer {
     return FfiConverterTypeWrite.lower(value)
 }
 
@@ -4827,30 +4883,6 @@ fileprivate struct FfiConverterOptionSequenceData: FfiConverterRustBuffer {
         switch try readInt(&buf) as Int8 {
         case 0: return nil
         case 1: return try FfiConverterSequenceData.read(from: &buf)
-        default: throw UniffiInternalError.unexpectedOptionalTag
-        }
-    }
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-fileprivate struct FfiConverterOptionSequenceTypeScanEntry: FfiConverterRustBuffer {
-    typealias SwiftType = [ScanEntry]?
-
-    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
-        guard let value = value else {
-            writeInt(&buf, Int8(0))
-            return
-        }
-        writeInt(&buf, Int8(1))
-        FfiConverterSequenceTypeScanEntry.write(value, into: &buf)
-    }
-
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
-        switch try readInt(&buf) as Int8 {
-        case 0: return nil
-        case 1: return try FfiConverterSequenceTypeScanEntry.read(from: &buf)
         default: throw UniffiInternalError.unexpectedOptionalTag
         }
     }
@@ -5243,202 +5275,202 @@ private enum InitializationResult {
 // the code inside is only computed once.
 private let initializationResult: InitializationResult = {
     // Get the bindings contract version from our ComponentInterface
-    let bindings_contract_version = 30
+    let bindings_contract_version = 33
     // Get the scaffolding contract version by calling the into the dylib
     let scaffolding_contract_version = ffi_annulet_swift_uniffi_contract_version()
     if bindings_contract_version != scaffolding_contract_version {
         return InitializationResult.contractVersionMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_connect() != 60875) {
+    if (uniffi_annulet_swift_checksum_func_connect() != 12688) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_take_logs() != 65469) {
+    if (uniffi_annulet_swift_checksum_func_take_logs() != 637) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_counter_add() != 6892) {
+    if (uniffi_annulet_swift_checksum_func_counter_add() != 22134) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_counter_total() != 62252) {
+    if (uniffi_annulet_swift_checksum_func_counter_total() != 15926) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_set_elements() != 18861) {
+    if (uniffi_annulet_swift_checksum_func_set_elements() != 14105) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_set_of() != 3431) {
+    if (uniffi_annulet_swift_checksum_func_set_of() != 15006) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_fill() != 22194) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_fill() != 35233) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 52123) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 38583) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 48354) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 53890) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_cached() != 65164) {
+    if (uniffi_annulet_swift_checksum_method_bucket_cached() != 45523) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_clear() != 62458) {
+    if (uniffi_annulet_swift_checksum_method_bucket_clear() != 43830) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete() != 30084) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete() != 10793) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 37243) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 30758) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 10896) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 5443) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_exists() != 54034) {
+    if (uniffi_annulet_swift_checksum_method_bucket_exists() != 52339) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_get() != 17029) {
+    if (uniffi_annulet_swift_checksum_method_bucket_get() != 44357) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_hit() != 36342) {
+    if (uniffi_annulet_swift_checksum_method_bucket_hit() != 56725) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_increment() != 2412) {
+    if (uniffi_annulet_swift_checksum_method_bucket_increment() != 9235) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_lock() != 64591) {
+    if (uniffi_annulet_swift_checksum_method_bucket_lock() != 30896) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_delete() != 16348) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_delete() != 24647) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_get() != 30284) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_get() != 26126) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_multi_put() != 36176) {
+    if (uniffi_annulet_swift_checksum_method_bucket_multi_put() != 47060) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put() != 38621) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put() != 60659) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_absent() != 60685) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put_if_absent() != 25089) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_version() != 61017) {
+    if (uniffi_annulet_swift_checksum_method_bucket_put_if_version() != 29865) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_remove() != 13811) {
+    if (uniffi_annulet_swift_checksum_method_bucket_remove() != 49627) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_resolve() != 40263) {
+    if (uniffi_annulet_swift_checksum_method_bucket_resolve() != 8307) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 64894) {
+    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 10760) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_touch() != 50877) {
+    if (uniffi_annulet_swift_checksum_method_bucket_touch() != 43989) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_watch() != 40187) {
+    if (uniffi_annulet_swift_checksum_method_bucket_watch() != 33301) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_bucket() != 40802) {
+    if (uniffi_annulet_swift_checksum_method_client_bucket() != 61274) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_bucket_move_status() != 33366) {
+    if (uniffi_annulet_swift_checksum_method_client_bucket_move_status() != 18646) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_buckets() != 9089) {
+    if (uniffi_annulet_swift_checksum_method_client_buckets() != 17389) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_cancel_bucket_move() != 30530) {
+    if (uniffi_annulet_swift_checksum_method_client_cancel_bucket_move() != 6282) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 45608) {
+    if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 29050) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_default_bucket() != 15080) {
+    if (uniffi_annulet_swift_checksum_method_client_default_bucket() != 46326) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_delete_bucket() != 58749) {
+    if (uniffi_annulet_swift_checksum_method_client_delete_bucket() != 8413) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets() != 25506) {
+    if (uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets() != 14441) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_erasure_status() != 64683) {
+    if (uniffi_annulet_swift_checksum_method_client_erasure_status() != 20895) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_move_bucket() != 29396) {
+    if (uniffi_annulet_swift_checksum_method_client_move_bucket() != 11863) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_session() != 62963) {
+    if (uniffi_annulet_swift_checksum_method_client_session() != 30056) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_session_from() != 49123) {
+    if (uniffi_annulet_swift_checksum_method_client_session_from() != 44940) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 16448) {
+    if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 41224) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_shutdown() != 21208) {
+    if (uniffi_annulet_swift_checksum_method_client_shutdown() != 63325) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_statistics() != 11973) {
+    if (uniffi_annulet_swift_checksum_method_client_statistics() != 3211) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_session_bucket() != 23932) {
+    if (uniffi_annulet_swift_checksum_method_session_bucket() != 54603) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_session_to_bytes() != 57343) {
+    if (uniffi_annulet_swift_checksum_method_session_to_bytes() != 27836) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_lock_fencing_token() != 8362) {
+    if (uniffi_annulet_swift_checksum_method_lock_fencing_token() != 2562) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_lock_is_held() != 56965) {
+    if (uniffi_annulet_swift_checksum_method_lock_is_held() != 62894) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_lock_unlock() != 59276) {
+    if (uniffi_annulet_swift_checksum_method_lock_unlock() != 7570) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_fill_commit() != 30434) {
+    if (uniffi_annulet_swift_checksum_method_fill_commit() != 20911) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_fill_hit() != 3756) {
+    if (uniffi_annulet_swift_checksum_method_fill_hit() != 21061) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_fill_leave() != 33944) {
+    if (uniffi_annulet_swift_checksum_method_fill_leave() != 23340) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_fill_value() != 3005) {
+    if (uniffi_annulet_swift_checksum_method_fill_value() != 46710) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_merging_finish() != 10352) {
+    if (uniffi_annulet_swift_checksum_method_merging_finish() != 53465) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_merging_unmerged() != 8099) {
+    if (uniffi_annulet_swift_checksum_method_merging_unmerged() != 26668) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_scan_leave() != 65416) {
+    if (uniffi_annulet_swift_checksum_method_scan_leave() != 63665) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_scan_next_page() != 5571) {
+    if (uniffi_annulet_swift_checksum_method_scan_next_page() != 36099) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_update_commit() != 51676) {
+    if (uniffi_annulet_swift_checksum_method_update_commit() != 48641) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_update_value() != 54833) {
+    if (uniffi_annulet_swift_checksum_method_update_value() != 16970) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_token_cancel() != 50948) {
+    if (uniffi_annulet_swift_checksum_method_token_cancel() != 25585) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_watch_next() != 30633) {
+    if (uniffi_annulet_swift_checksum_method_watch_next() != 33589) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_watch_stop() != 52256) {
+    if (uniffi_annulet_swift_checksum_method_watch_stop() != 8136) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_constructor_token_new() != 40101) {
+    if (uniffi_annulet_swift_checksum_constructor_token_new() != 3545) {
         return InitializationResult.apiChecksumMismatch
     }
 
