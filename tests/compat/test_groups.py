@@ -29,7 +29,8 @@ def cluster(current, tmp_path):
         for mode in MODES:
             cluster.cli("bucket", "create", mode, "--mode", mode, "--group-by", "/")
             level = [] if mode == "strong" else ["--level", "all"]
-            cluster.cli("mput", "--bucket", mode, *level, *(f"{key}=new" for key in KEYS))
+            pairs = [f"{key}=new" for key in KEYS]
+            current.run("mput", "--bucket", mode, *level, *pairs, profile=cluster.profile)
         yield cluster
 
 
