@@ -545,7 +545,8 @@ def test_each_sibling_shows_its_own_expiry(cluster, page, expect):
 def test_a_group_is_browsed_in_either_order(cluster, page, expect):
     cluster.await_feature_level(cluster.build)
     cluster.cli("bucket", "create", "chats", "--mode", "lww", "--group-by", "/")
-    cluster.cli("mput", "--bucket", "chats", "a/1=v", "a/2=v", "a/3=v", "b/1=v")
+    for key in ["a/1", "a/2", "a/3", "b/1"]:
+        cluster.cli("put", key, "v", "--bucket", "chats")
     with dashboard(cluster) as (_, link):
         page.goto(link)
         visit(page, "Buckets")
