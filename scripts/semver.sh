@@ -8,7 +8,7 @@ set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # It must support the rustdoc JSON format of the Rust version in use.
-version=0.51.0
+version=0.52.0
 tool=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet/cargo-semver-checks-$version
 work=${CARGO_TARGET_DIR:-$root/target}/semver
 
