@@ -23,6 +23,8 @@ async fn check(other: &Bucket, relays: &[Relay], mut put: impl AsyncFnMut(&str))
         let log_out = async {
             let all = read_at(Level::All);
             while other.get_with(&key, &all).await.unwrap().is_none() {}
+            // Only a read at `quorum` leaves the value on a majority, which orders the delete.
+            while other.get(&key).await.unwrap().is_none() {}
             other.delete(&key).await.unwrap();
         };
         tokio::join!(put(&key), log_out);
