@@ -135,7 +135,7 @@ async fn first_key_after_many_deleted_ones_takes_few_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scan_shows_what_its_session_wrote_at_one_in_another_process() {
+async fn scan_in_a_resumed_session_returns_a_key_that_only_one_replica_has() {
     let options = Options {
         limits: "repair_ms = 3600000".into(),
         ..Options::servers(3)
