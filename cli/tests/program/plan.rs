@@ -84,6 +84,8 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     let dev = four();
     let larger = format!("{}=2", dev.servers[0].1);
     let gone = dev.servers[3].1.clone();
+    // The moves of empty nodes would finish within seconds. They all wait for this node.
+    signal(dev.servers[2].0, "KILL");
     let args = ["cluster", "apply", "--leave", &gone, "--capacity", &larger];
     let made = dev
         .run(&[&args[..], &["--json"]].concat())
@@ -97,7 +99,6 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     let done = [("set", "done"), ("leave", "done")];
     assert_eq!(results(&made), done.map(|(a, b)| (json!(a), json!(b))));
     assert!(made["plan"]["moving"].as_u64().unwrap() >= 192, "{made}");
-    // At once, because the empty node leaves within seconds.
     let again = dev
         .run(&[&args[..], &["--json"]].concat())
         .expect(0)
@@ -107,27 +108,9 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
     let leaves = dev.run(&["node", "leave", &gone]).expect(0);
     assert!(leaves.text().ends_with(" is leaving"), "{leaves:?}");
 
-    // The status shows progress during the rebalance.
-    let seen = std::cell::RefCell::new(Value::Null);
-    wait_until(|| {
-        let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-        // Nodes report progress once they have adopted the view that contains the move.
-        let replicas = status["moves"][0]["owners"].as_array();
-        let reported =
-            replicas.is_some_and(|all| all.iter().all(|replica| replica["over"].is_boolean()));
-        seen.replace(status);
-        reported
-    });
-    let seen = seen.into_inner();
-    let replicas = seen["moves"][0]["owners"].as_array().unwrap();
-    assert!(
-        replicas.len() >= 3 && replicas.iter().any(|replica| replica["is_new"] == true),
-        "{seen}"
-    );
-    assert!(
-        seen["progress"]["replicas_left"].as_f64().unwrap() > 0.0,
-        "{seen}"
-    );
+    let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
+    let left = status["progress"]["replicas_left"].as_f64().unwrap();
+    assert!(left > 0.0, "{status}");
     let text = dev.run(&["cluster", "status"]).expect(0);
     assert!(text.text().contains("to move: "), "{text:?}");
 
@@ -147,6 +130,32 @@ fn apply_makes_changes_in_order_and_is_idempotent() {
         "{in_doubt:?}"
     );
     leave("00000000000000ff").expect(0);
+}
+
+#[test]
+fn status_shows_the_progress_of_each_replica_of_a_move() {
+    let dev = four();
+    let watch = ["cluster", "status", "--watch", "0.1", "--json"];
+    let running = Running::start(dev.place.command(&watch));
+    running.line().unwrap();
+    dev.run(&["cluster", "apply", "--leave", &dev.servers[3].1])
+        .expect(0);
+    let seen = std::cell::RefCell::new(Value::Null);
+    wait_until(|| {
+        let status: Value = serde_json::from_str(&running.line().unwrap()).unwrap();
+        // Nodes report progress once they have adopted the view that contains the move.
+        let replicas = status["moves"][0]["owners"].as_array();
+        let reported =
+            replicas.is_some_and(|all| all.iter().all(|replica| replica["over"].is_boolean()));
+        seen.replace(status);
+        reported
+    });
+    let seen = seen.into_inner();
+    let replicas = seen["moves"][0]["owners"].as_array().unwrap();
+    assert!(
+        replicas.len() >= 3 && replicas.iter().any(|replica| replica["is_new"] == true),
+        "{seen}"
+    );
 }
 
 #[test]
