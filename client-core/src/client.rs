@@ -22,10 +22,11 @@ use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::ordinal;
 use annulet_protocol::status::{NodeHealth, StatusReply, StatusReport};
-use annulet_protocol::view::View;
+use annulet_protocol::view::{Member, View};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
+use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -402,51 +403,73 @@ impl Client {
     /// ```
     pub async fn members(&self) -> Vec<MemberStatus> {
         let view = self.connected_view().await;
-        let shares = shares(&view);
-        let members = view.members.to_vec();
-        let each = members.into_iter().zip(shares);
-        let each = each.map(|(member, share)| {
-            async move {
-                let probe = self.probe(&member.address).await;
-                // Do not wait for a second timeout.
-                let report = match probe.0 {
-                    "down" => None,
-                    _ => self.report(&member.address).await,
-                };
-                let others = report.as_ref().map(|reply| reply.report.node);
-                let others = others.filter(|node| *node != member.id);
-                let ((state, error), report) = match others {
-                    // A replacement node has taken over the address.
-                    Some(node) => {
-                        let why = format!("node {node} responds at this address");
-                        (("down", Some(why)), None)
-                    }
-                    None => (probe, report),
-                };
-                let (report, health) = report.map(|reply| (reply.report, reply.health)).unzip();
-                MemberStatus {
-                    id: member.id,
-                    address: member.address,
-                    state,
-                    capacity: member.capacity,
-                    zone: member.zone,
-                    region: member.region,
-                    share,
-                    error,
-                    report,
-                    health: health.flatten(),
-                }
-            }
-        });
-        let members: Vec<_> = stream::iter(each).buffered(PROBES_AT_ONCE).collect().await;
-        let reports = members.iter().filter_map(|member| member.report.as_ref());
+        let mut probed = self.probe_members(view.members.iter()).await;
+        let reports = probed.values().filter_map(|member| member.report.as_ref());
         let newest = reports.map(|report| report.epoch).max().unwrap_or(0);
         // Reports carry the epoch's number, without its generation.
         let newest = ordinal(view.tip.generation, newest);
         if let Err(why) = self.shared().refresh(newest).await {
             tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
         }
-        members
+        // Callers show the result beside this view, in which nodes may have joined or left.
+        let view = self.view();
+        let is_probed = |member: &&Member| {
+            let status = probed.get(&member.id);
+            status.is_some_and(|status| status.address == member.address)
+        };
+        let others: Vec<_> = view.members.iter().filter(|m| !is_probed(m)).collect();
+        probed.extend(self.probe_members(others.into_iter()).await);
+        let each = view.members.iter().zip(shares(&view));
+        let restate = |(member, share): (&Member, f64)| {
+            Some(MemberStatus {
+                capacity: member.capacity,
+                zone: member.zone.clone(),
+                share,
+                ..probed.remove(&member.id)?
+            })
+        };
+        each.filter_map(restate).collect()
+    }
+
+    /// Asks these nodes for their status. The shares in the result are 0.
+    async fn probe_members(
+        &self,
+        members: impl Iterator<Item = &Member>,
+    ) -> HashMap<NodeId, MemberStatus> {
+        let members: Vec<Member> = members.cloned().collect();
+        let each = members.into_iter().map(|member| async move {
+            let probe = self.probe(&member.address).await;
+            // Do not wait for a second timeout.
+            let report = match probe.0 {
+                "down" => None,
+                _ => self.report(&member.address).await,
+            };
+            let others = report.as_ref().map(|reply| reply.report.node);
+            let others = others.filter(|node| *node != member.id);
+            let ((state, error), report) = match others {
+                // A replacement node has taken over the address.
+                Some(node) => {
+                    let why = format!("node {node} responds at this address");
+                    (("down", Some(why)), None)
+                }
+                None => (probe, report),
+            };
+            let (report, health) = report.map(|reply| (reply.report, reply.health)).unzip();
+            let status = MemberStatus {
+                id: member.id,
+                address: member.address,
+                state,
+                capacity: member.capacity,
+                zone: member.zone,
+                region: member.region,
+                share: 0.0,
+                error,
+                report,
+                health: health.flatten(),
+            };
+            (member.id, status)
+        });
+        stream::iter(each).buffered(PROBES_AT_ONCE).collect().await
     }
 
     /// Closes the client. Later calls fail with `Closed`, and calls in flight run to completion.

@@ -144,6 +144,23 @@ async fn decommission_under_load_loses_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn statuses_match_the_view_that_the_client_has_afterwards() {
+    let cluster = Cluster::start(3).await;
+    let admin = cluster.admin().await;
+    let client = cluster.client().await;
+    let larger = id_of(&client, &cluster.address(0));
+    let changes = MemberChanges {
+        capacity: Some(3),
+        ..MemberChanges::default()
+    };
+    admin.set_member(larger, &changes).await.unwrap();
+    let members = client.members().await;
+    let status = members.iter().find(|member| member.id == larger).unwrap();
+    let in_view = client.view().member(larger).unwrap().capacity;
+    assert_eq!((status.capacity, in_view), (3, 3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn capacity_change_makes_progress_while_another_node_is_down() {
     let mut cluster = Cluster::start(5).await;
     let admin = cluster.admin().await;
