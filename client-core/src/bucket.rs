@@ -29,7 +29,7 @@ mod reapply;
 mod remove;
 mod retry;
 pub(crate) mod route;
-mod scanning;
+pub(crate) mod scanning;
 mod siblings;
 mod strong;
 pub(crate) mod text;

@@ -1,10 +1,12 @@
 //! Scans a bucket, one page at a time.
 
 mod cursor;
+mod prefetch;
 
 use crate::bucket::Bucket;
-use crate::options::{ReadOptions, expires_at_ms, with_expiry};
-use annulet_coordinator::scan::part::{Found, Part};
+use crate::bucket::scanning::agreed_entry;
+use crate::options::{ReadOptions, with_expiry};
+use annulet_coordinator::scan::part::Part;
 use annulet_coordinator::scan::{
     self, Order, PageLimits, ScanDone, Scanned, Selection, token_range_after,
 };
@@ -12,16 +14,15 @@ use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
-use annulet_protocol::record::Head;
+use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::view::BucketId;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use prefetch::Width;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// The token ranges that are fetched concurrently.
-const RANGES_AT_ONCE: usize = 16;
 /// The longest value that a scan response includes. Longer ones are read individually.
 const VALUE_BYTES: u32 = 64 << 10;
 /// The individual reads that run concurrently. Each can return a value of the maximum size.
@@ -203,19 +204,6 @@ impl ScanEntry {
         }
     }
 
-    fn of(key: Bytes, head: &Head, value: Option<Bytes>) -> Self {
-        Self {
-            key,
-            siblings: value.iter().cloned().collect(),
-            is_merged: value.is_some(),
-            value,
-            version: head.version.to_string(),
-            expires_at_ms: expires_at_ms(head),
-            sibling_ends: Vec::new(),
-            sibling_ids: Vec::new(),
-        }
-    }
-
     fn bytes(&self) -> usize {
         self.key.len() + self.siblings.iter().map(Bytes::len).sum::<usize>()
     }
@@ -254,8 +242,9 @@ pub struct Scan {
     /// How many times as many records as a page needs are requested. It grows while most of them
     /// are deleted.
     surplus: u32,
-    /// The token ranges that are fetched concurrently. With a limit, it grows with each part.
-    width: usize,
+    width: Width,
+    /// Whether a page has been returned.
+    is_continued: bool,
     /// No part that starts after this hash is read.
     last_hash: KeyHash,
     /// The prefetches in flight, in order.
@@ -269,6 +258,8 @@ pub struct Scan {
     page_bytes: usize,
     /// The bucket that `position` is in, once a part has been read.
     bucket_id: Option<BucketId>,
+    /// That bucket's merge of siblings.
+    merge: Option<Merge>,
     /// See [`Scan::with_expired`].
     lists_expired: bool,
 }
@@ -317,7 +308,8 @@ impl Scan {
             order,
             left: options.limit.unwrap_or(u64::MAX),
             surplus: 1,
-            width: options.limit.map_or(RANGES_AT_ONCE, |_| 1),
+            width: Width::default(),
+            is_continued: false,
             options,
             position: Some(position.unwrap_or_default()),
             last_hash: KeyHash(u64::MAX),
@@ -326,6 +318,7 @@ impl Scan {
             page: Vec::new(),
             page_bytes: 0,
             bucket_id: None,
+            merge: None,
             lists_expired: false,
         })
     }
@@ -448,6 +441,7 @@ impl Scan {
             return None;
         }
         self.page_bytes = 0;
+        self.is_continued = true;
         self.left -= self.page.len() as u64;
         if self.left == 0 {
             self.ahead.clear();
@@ -494,7 +488,7 @@ impl Scan {
         if self.part.is_empty() {
             self.position.clone()
         } else {
-            Some(self.part.returned().clone())
+            Some(self.part.returned())
         }
     }
 
@@ -512,14 +506,16 @@ impl Scan {
         };
         let id = self.bucket.id();
         self.bucket_id = self.bucket_id.or(id);
-        if self.bucket_id != id {
+        let view = self.bucket.view();
+        let policy = view.bucket(done.bucket).filter(|_| self.bucket_id == id);
+        let Some(policy) = policy else {
             let why = "the bucket was deleted or its cluster was founded again during the scan: \
                        start a new scan";
             return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
+        };
+        self.merge = policy.merge;
         self.position = done.cursor.clone();
         self.order = Some(done.order);
-        self.width = RANGES_AT_ONCE.min(2 * self.width);
         let is_whole = done.is_whole;
         // At time 0, no value has expired.
         let now_ms = if self.lists_expired {
@@ -528,8 +524,8 @@ impl Scan {
             self.bucket.judged_ms()
         };
         self.part = self.bucket.part(done, now_ms, &self.options);
-        let is_live = |found: &&Found| !matches!(found, Found::Gone(..));
-        let live = self.part.iter().filter(is_live).count();
+        let live = self.part.iter().filter(|one| !one.is_gone(now_ms)).count();
+        self.width.record(live);
         if !is_whole && 2 * live < self.page_entries() as usize {
             self.surplus = PAGE_ENTRIES_MAX.min(4 * self.surplus);
         }
@@ -577,7 +573,14 @@ impl Scan {
             self.ahead.push_front(fetch);
         }
         let view = self.bucket.view();
-        while self.ahead.len() < self.width
+        // A gateway takes one page of a scan, and starts another scan for the next.
+        let wanted = if self.is_continued || self.options.limit.is_some() {
+            self.left
+        } else {
+            self.page_entries().into()
+        };
+        let width = self.width.ranges(wanted - self.page.len() as u64);
+        while self.ahead.len() < width
             && let Some(last) = self.ahead.back()
             && let Some(after) = token_range_after(&view, &last.after)
             && scan::position(&after) <= self.last_hash
@@ -623,49 +626,49 @@ impl Scan {
         } else {
             READS_AT_ONCE
         };
-        let mut unread = 0;
-        let next = self.part.iter().take(room).take_while(|found| {
-            unread += usize::from(matches!(found, Found::Unread(_)));
-            unread <= width
+        let keys_only = self.options.keys_only;
+        let now_ms = self.bucket.judged_ms();
+        self.part.apply_time(now_ms, keys_only);
+        let mut unread = Vec::new();
+        let next = self.part.iter().take(room).take_while(|one| {
+            let fits = one.state.is_some() || unread.len() < width;
+            unread.extend((fits && one.state.is_none()).then(|| one.key.clone()));
+            fits
         });
-        let next: Vec<_> = next.cloned().collect();
-        let this = &*self;
-        let read = stream::iter(next).map(|found| this.read(found));
+        let count = next.count();
+        let (bucket, reading) = (&self.bucket, &self.reading());
+        let read = stream::iter(unread).map(|key| bucket.read_scanned(key, reading, keys_only));
         let read: Vec<_> = read.buffered(width).collect().await;
-        for entry in read {
-            let entry = entry?;
-            self.bucket.pass(&mut self.part);
-            if let Some(entry) = entry {
+        let mut read = read.into_iter();
+        self.page.reserve(count);
+        for _ in 0..count {
+            // A key whose read has failed stays in the part.
+            let is_unread = self
+                .part
+                .iter()
+                .next()
+                .is_some_and(|one| one.state.is_none());
+            let entry = is_unread.then(|| read.next()).flatten().transpose()?;
+            let Some(Scanned { key, state, .. }) = self.bucket.pass(&mut self.part) else {
+                break;
+            };
+            // At time 0, no value has expired.
+            let may_hold_value = || state.as_ref().is_none_or(|state| state.is_live(0));
+            let expired = (self.lists_expired && may_hold_value()).then(|| key.clone());
+            let entry = match state {
+                Some(state) => agreed_entry(key, state, self.merge, now_ms, keys_only),
+                None => entry.flatten(),
+            };
+            let unversioned = |key| ScanEntry {
+                key,
+                ..ScanEntry::default()
+            };
+            if let Some(entry) = entry.or_else(|| expired.map(unversioned)) {
                 self.page_bytes += entry.bytes();
                 self.page.push(entry);
             }
         }
         Ok(())
-    }
-
-    /// The entry of a key, if there is one.
-    async fn read(&self, found: Found) -> Result<Option<ScanEntry>> {
-        let expired = |key| {
-            self.lists_expired.then(|| ScanEntry {
-                key,
-                ..ScanEntry::default()
-            })
-        };
-        let key = match found {
-            Found::Whole(Scanned { key, head, value }) => {
-                // It may have expired since its part arrived.
-                if !head.is_live(self.bucket.judged_ms()) {
-                    return Ok(expired(key));
-                }
-                return Ok(Some(ScanEntry::of(key, &head, value)));
-            }
-            Found::Gone(..) => return Ok(None),
-            Found::Unread(key) => key,
-        };
-        let reading = self.reading();
-        let keys_only = self.options.keys_only;
-        let read = self.bucket.read_scanned(key.clone(), &reading, keys_only);
-        Ok(read.await?.or_else(|| expired(key)))
     }
 
     fn reading(&self) -> ReadOptions {

@@ -94,15 +94,13 @@ impl Encode for annulet::Written {
     }
 }
 
-impl Encode for annulet::ScanEntry {
-    fn encode_into(self, buffer: &mut ResultBuffer) {
-        buffer.bytes(&self.key);
-        buffer.maybe(self.value.as_ref(), ResultBuffer::bytes);
-        buffer.list(self.siblings.iter(), ResultBuffer::bytes);
-        buffer.text(&self.version);
-        buffer.maybe(self.expires_at_ms, milliseconds);
-        buffer.flag(self.is_merged);
-    }
+fn scan_entry(buffer: &mut ResultBuffer, entry: &annulet::ScanEntry) {
+    buffer.bytes(&entry.key);
+    buffer.maybe(entry.value.as_ref(), ResultBuffer::bytes);
+    buffer.list(entry.siblings.iter(), ResultBuffer::bytes);
+    buffer.text(&entry.version);
+    buffer.maybe(entry.expires_at_ms, milliseconds);
+    buffer.flag(entry.is_merged);
 }
 
 impl Encode for facade::NumberedPage {
@@ -111,7 +109,7 @@ impl Encode for facade::NumberedPage {
         // No scan has 2^32 pages, so the number fits.
         buffer.count(self.number as usize);
         let page = self.page.unwrap_or_default();
-        page.entries.encode_into(buffer);
+        buffer.list(page.entries.iter(), scan_entry);
         buffer.maybe(page.cursor.as_deref(), ResultBuffer::text);
         buffer.flag(self.is_last);
     }

@@ -560,21 +560,29 @@ impl IntoPython for annulet::Written {
 impl IntoPython for facade::NumberedPage {
     /// The page number, its entries, the next page's cursor, and whether the scan has ended.
     fn into_python<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let entry = |entry: annulet::ScanEntry| -> PyResult<ScanEntry> {
-            let value = entry.value.map(|value| bytes(py, &value));
+        let entry = |entry: &annulet::ScanEntry| -> PyResult<ScanEntry> {
+            let value = entry.value.as_ref().map(|value| bytes(py, value));
+            let value = value.transpose()?;
+            // Usually the only sibling is the value, so both share one object.
+            let siblings = match &value {
+                Some(value) if entry.siblings == entry.value.as_slice() => {
+                    vec![value.clone_ref(py)]
+                }
+                Some(_) | None => all_bytes(py, &entry.siblings)?,
+            };
             Ok(ScanEntry {
                 key: bytes(py, &entry.key)?,
-                value: value.transpose()?,
-                siblings: all_bytes(py, &entry.siblings)?,
+                value,
+                siblings,
                 is_merged: entry.is_merged,
-                version: entry.version,
+                version: entry.version.clone(),
                 expires_at: seconds(entry.expires_at_ms),
             })
         };
         let page = self.page.unwrap_or_default();
-        let entries = page.entries.into_iter().map(entry);
+        let entries = page.entries.iter().map(entry);
         let entries = entries.collect::<PyResult<Vec<_>>>()?;
-        (self.number, entries, page.cursor, self.is_last).into_bound_py_any(py)
+        (self.number, entries, &page.cursor, self.is_last).into_bound_py_any(py)
     }
 }
 

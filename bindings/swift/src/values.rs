@@ -251,7 +251,7 @@ impl From<annulet::ScanEntry> for ScanEntry {
 
 impl From<facade::NumberedPage> for Page {
     fn from(numbered: facade::NumberedPage) -> Self {
-        let page = numbered.page.unwrap_or_default();
+        let page = std::sync::Arc::unwrap_or_clone(numbered.page.unwrap_or_default());
         Self {
             number: numbered.number,
             entries: page.entries.into_iter().map(Into::into).collect(),

@@ -3,6 +3,7 @@
 use super::{Live, plain_entry};
 use crate::options::{Entry, expires_at_ms};
 use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::strong::StrongDone;
 use annulet_protocol::record::Version;
 use bytes::Bytes;
 
@@ -36,6 +37,16 @@ impl RawEntry {
             version: head.version,
             expires_at_ms: expires_at_ms(&head),
         })
+    }
+
+    /// Converts a strong read's result; `None` if the key has no live value.
+    pub(super) fn of_register(done: StrongDone) -> Option<Self> {
+        let (head, value) = done.head.zip(done.value).filter(|_| done.live)?;
+        let live = Live {
+            version: head.version.to_string(),
+            expires_at_ms: head.expires_at_ms,
+        };
+        Some(Self::Whole(Box::new(plain_entry(value, live))))
     }
 }
 

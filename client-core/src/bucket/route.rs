@@ -16,7 +16,7 @@ use super::Bucket;
 use super::pacing::Paced;
 use crate::net::host::Host;
 use annulet_coordinator::batch::Callback;
-use annulet_coordinator::batch::read::KEYS_MAX;
+use annulet_coordinator::batch::read::{KEYS_MAX, can_share_reads};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
@@ -72,8 +72,8 @@ pub(crate) trait Kind: PartialEq + Sized + Send + Sync + 'static {
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Output>> + Send;
 
-    /// Runs up to [`KEYS_MAX`] requests of a last-write-wins bucket as one batch, without counting
-    /// them. Returns the batch's pacing permit.
+    /// Runs up to [`KEYS_MAX`] requests as one batch, without counting them.
+    /// Returns the batch's pacing permit.
     fn run_batch(
         &self,
         bucket: &Bucket,
@@ -127,7 +127,12 @@ impl Bucket {
         }
         let view = self.client.shared().view();
         let bucket = view.bucket_named(&self.name);
-        bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
+        bucket.is_some_and(|bucket| match (K::SIDE, bucket.mode) {
+            (Side::Write, mode) => mode == Mode::Lww,
+            // A single read refuses a level, and in an update takes a turn on a hot key.
+            (Side::Read, Mode::Strong) if kind.level().is_some() || self.is_update => false,
+            (Side::Read, _) => can_share_reads(&view, bucket),
+        })
     }
 
     /// Whether each request goes to the near cache first. Its misses are then gathered as single

@@ -2,18 +2,23 @@
 
 use super::route::Kind;
 use super::strong::refuse_read_level;
-use super::{Bucket, Read, siblings};
+use super::{Bucket, Live, Read, siblings};
 use crate::driver::run::run;
 use crate::net::host::Host;
-use crate::options::ReadOptions;
+use crate::options::{ReadOptions, expires_at_ms};
 use crate::scan::{Scan, ScanEntry, ScanOptions};
 use crate::statistics::add;
+use annulet_coordinator::agreement::Agreed;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::scan::part::Part;
-use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation, Selection, position};
+use annulet_coordinator::scan::{
+    PageLimits, ScanDone, ScanOperation, Scanned, Selection, position,
+};
 use annulet_coordinator::session::of_majority;
+use annulet_coordinator::siblings::read::SiblingsDone;
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::view::View;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -138,18 +143,7 @@ impl Bucket {
                 }
                 Mode::Lww | Mode::Strong => {
                     let Read { value, live, .. } = self.run_read(start, options, keys_only).await?;
-                    // A strong read returns the value even if only the header was requested.
-                    let value = value.filter(|_| !keys_only);
-                    Ok(live.map(|live| ScanEntry {
-                        key,
-                        siblings: value.iter().cloned().collect(),
-                        is_merged: value.is_some(),
-                        value,
-                        version: live.version,
-                        expires_at_ms: live.expires_at_ms,
-                        sibling_ends: Vec::new(),
-                        sibling_ids: Vec::new(),
-                    }))
+                    Ok(live.map(|live| plain_entry(key, value, live, keys_only)))
                 }
             }
         };
@@ -158,11 +152,11 @@ impl Bucket {
 
     /// Builds a part from a page and the keys that the session has seen.
     pub(crate) fn part(&self, done: ScanDone, now_ms: u64, options: &ScanOptions) -> Part {
-        let part = Part::new(&self.view(), done, now_ms, options.keys_only);
+        let part = Part::new(&self.view(), done);
         let mut part = part.with_prefix(options.prefix.clone());
         match self.session {
             Some(_) => self.apply_session(&mut part),
-            None => part.forget_gone(),
+            None => part.forget_gone(now_ms),
         }
         part
     }
@@ -187,9 +181,9 @@ impl Bucket {
     }
 
     /// Marks the first key of a part as returned, and records it in the session.
-    pub(crate) fn pass(&self, part: &mut Part) {
+    pub(crate) fn pass(&self, part: &mut Part) -> Option<Scanned> {
         let mut session = self.session.as_ref().map(|session| session.lock());
-        part.pass(session.as_deref_mut());
+        part.pass(session.as_deref_mut())
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
@@ -222,5 +216,45 @@ impl Bucket {
     /// The error for a task that exited without a result.
     pub(crate) fn lost(&self, what: &str) -> Error {
         self.client.shared().lost(what)
+    }
+}
+
+/// The entry of a key whose replicas agree, if it has a value at `now_ms`.
+pub(crate) fn agreed_entry(
+    key: Bytes,
+    state: Agreed,
+    merge: Option<Merge>,
+    now_ms: u64,
+    keys_only: bool,
+) -> Option<ScanEntry> {
+    let (version, expires_at_ms, value) = match state {
+        _ if !state.is_live(now_ms) => return None,
+        Agreed::Absent => return None,
+        Agreed::Record(head, value) => (head.version.to_string(), expires_at_ms(&head), value),
+        Agreed::Register(head, value) => (head.version.to_string(), head.expires_at_ms, value),
+        Agreed::Siblings { record, .. } => {
+            let done = SiblingsDone::without_context(record, merge, now_ms, !keys_only);
+            return siblings::scanned(key, done, keys_only, now_ms);
+        }
+    };
+    let live = Live {
+        version,
+        expires_at_ms,
+    };
+    Some(plain_entry(key, value, live, keys_only))
+}
+
+fn plain_entry(key: Bytes, value: Option<Bytes>, live: Live, keys_only: bool) -> ScanEntry {
+    // A strong read may return the value even if only the header was requested.
+    let value = value.filter(|_| !keys_only);
+    ScanEntry {
+        key,
+        siblings: value.iter().cloned().collect(),
+        is_merged: value.is_some(),
+        value,
+        version: live.version,
+        expires_at_ms: live.expires_at_ms,
+        sibling_ends: Vec::new(),
+        sibling_ids: Vec::new(),
     }
 }

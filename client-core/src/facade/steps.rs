@@ -39,7 +39,7 @@ pub struct NumberedPage {
     /// Counts from 1.
     pub number: u64,
     /// The page; `None` after the last one.
-    pub page: Option<ScanPage>,
+    pub page: Option<Arc<ScanPage>>,
     /// Whether the scan has ended, so that no further call is needed. A page that reaches the
     /// scan's limit is the last, although it may have a cursor.
     pub is_last: bool,
@@ -123,7 +123,7 @@ impl Scan {
                     pages.left == 0 || page.as_ref().is_none_or(|page| page.cursor.is_none());
                 pages.last = NumberedPage {
                     number,
-                    page,
+                    page: page.map(Arc::new),
                     is_last,
                 };
             }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::session::State;
 use crate::testing::Silent;
+use annulet_coordinator::agreement::Agreed;
 use annulet_coordinator::testing::BUCKET;
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
@@ -17,8 +18,11 @@ fn scanned(name: &'static str, expires_at_ms: Option<u64>) -> Scanned {
         op: OpId::default(),
     };
     let record = Record::seal(BUCKET, &key, origin, value.clone(), expires_at_ms);
-    let head = record.head;
-    Scanned { key, head, value }
+    Scanned {
+        position: KeyHash(0),
+        key,
+        state: Some(Agreed::Record(record.head, value)),
+    }
 }
 
 /// A scan with these buffered entries, none of which had expired when they were fetched.
@@ -33,7 +37,7 @@ fn scan_with(bucket: &Bucket, entries: Vec<Scanned>) -> Scan {
         entries,
         ..ScanDone::default()
     };
-    scan.part = Part::new(&bucket.view(), done, 1, false);
+    scan.part = Part::new(&bucket.view(), done);
     scan.position = None;
     scan
 }

@@ -13,7 +13,7 @@
 //! - [`write`](mod@write): puts and deletes that also share their messages
 
 #[cfg(test)]
-mod collected;
+pub(crate) mod collected;
 pub mod read;
 pub mod write;
 

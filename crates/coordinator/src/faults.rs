@@ -36,7 +36,7 @@ pub enum Fault {
     HintsCounted,
     /// A value is returned with the newest header, even if that is another record's.
     DigestTrusted,
-    /// A batched read returns the first replica's record without comparing headers.
+    /// A batch or a scan returns one replica's record without comparing it with the others.
     HeadsNotCompared,
     /// A scan page extends past the point where a reply was truncated.
     CutIgnored,

@@ -17,6 +17,7 @@
 //! - [`scan`]: one page of a bucket scan
 //! - [`session`]: read-your-writes and monotonic reads
 //! - [`watch`]: when watched keys are read, and which states are yielded
+//! - [`agreement`]: when the first replies to a batch or a scan are the result for a key
 //! - [`batch`]: many operations that share their messages
 //! - [`sequence`]: an operation in two phases
 //! - [`attempts`]: which replicas an operation asks, and how long it waits
@@ -41,6 +42,7 @@ macro_rules! fault {
     }};
 }
 
+pub mod agreement;
 pub mod attempts;
 pub mod batch;
 pub mod client;

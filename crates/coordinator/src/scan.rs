@@ -1,14 +1,14 @@
 //! Scan: reads one token range of a bucket in hash order, or one group in key order, a page at a
 //! time.
 //!
-//! Each page is read from as many replicas as the bucket's read level requires. One returns values
-//! and the others return record headers. The page ends where the earliest truncated response ends.
-//! Up to that point every response is complete, so a key missing from a response is absent on that
-//! replica. A key on which the replicas disagree is left for a single-key read, with read repair.
+//! Each page is read from as many replicas as a get asks. One returns values, and the others leave
+//! them out. The page ends where the earliest truncated response ends. Up to that point every
+//! response is complete, so a key missing from a response is absent on that replica. A key on which
+//! the replicas do not [agree](Agreed) is left for a single-key read.
 //!
-//! In buckets of other modes than `lww`, replicas return only keys and whether each is absent.
-//! Every key that is not absent on all the replicas asked is read individually. A strong bucket has
-//! no levels, so a majority is asked, as for a single-key read.
+//! Below feature level [`SHARED_READS`], replicas of `siblings` and `strong` buckets return only
+//! keys and whether each is absent. Every key that is not absent on all of them is read
+//! individually.
 //!
 //! In a session, at least a majority is asked. More replicas are asked if that majority lacks
 //! something that the session saw in another process. The remaining session checks happen when
@@ -18,6 +18,7 @@
 //! under every view, so a page that is refused because of a newer view is retried from the same
 //! cursor.
 
+mod listing;
 pub mod part;
 pub mod search;
 mod selection;
@@ -27,23 +28,23 @@ pub use selection::{Order, Selection};
 use super::attempts::{Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::session::{Session, of_majority};
-use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
+use super::{Attempt, Coordinator, Effect, Effects, Response};
+use crate::agreement::Agreed;
 use crate::error::{Error, ErrorKind, Result};
-use annulet_protocol::bucket::Mode;
+use annulet_protocol::features::SHARED_READS;
 use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
-use annulet_protocol::record::{Head, Kind, Record};
-use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
+use annulet_protocol::scan::{Page, Scan};
 use annulet_protocol::session::Known;
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
-use annulet_ring::quorum::{Quorum, Side};
+use annulet_ring::quorum::Quorum;
 use bytes::Bytes;
+use listing::{Listed, Listing};
 use search::SearchOperation;
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Why a scan in a session fails although enough replicas have answered.
@@ -65,14 +66,8 @@ pub struct PageLimits {
 pub struct ScanDone {
     /// The number of the bucket.
     pub bucket: u32,
-    /// Entries on which the queried replicas agree, in hash order. Includes tombstones and expired
-    /// entries.
+    /// The keys in the order of the scan, including deleted and expired ones.
     pub entries: Vec<Scanned>,
-    /// Keys that must be read individually: the replicas disagree, or the bucket's mode is not
-    /// `lww` and the key is not absent.
-    pub unsettled: Vec<Bytes>,
-    /// Keys that all queried replicas report as absent, in hash order. Empty for `lww` buckets.
-    pub absent: Vec<Bytes>,
     /// The cursor of the next page, or `None` at the end of the ring or the group.
     pub cursor: Option<Bytes>,
     /// Whether the token range was read to its end.
@@ -83,15 +78,15 @@ pub struct ScanDone {
     pub after: Bytes,
 }
 
-/// An entry on which the replicas agree.
+/// A key that a replica has listed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scanned {
+    /// The key's position on the ring.
+    pub position: KeyHash,
     /// The key.
     pub key: Bytes,
-    /// The record header.
-    pub head: Head,
-    /// The value, if it was returned inline.
-    pub value: Option<Bytes>,
+    /// `None`: the key must be read individually.
+    pub state: Option<Agreed>,
 }
 
 /// The coordinator that reads one page.
@@ -110,7 +105,7 @@ pub struct ScanOperation {
     token_range: (KeyHash, KeyHash),
     quorum: Quorum,
     replicas: Replicas,
-    pages: Vec<(NodeId, Page)>,
+    pages: Vec<Listing>,
     /// The replicas that were asked for values.
     asked_whole: Nodes,
     /// Hashes of keys that a page must contain, unless its purge floor covers the timestamp.
@@ -214,10 +209,7 @@ impl ScanOperation {
         self.token_range = (from, self.group.unwrap_or(until));
         self.ctx.hash = from;
         let replicas = self.ctx.replicas();
-        self.quorum = match self.ctx.bucket().mode {
-            Mode::Lww | Mode::Siblings => self.ctx.quorum(Side::Read, &replicas)?,
-            Mode::Strong => strong::quorum(&self.ctx)?,
-        };
+        self.quorum = self.ctx.read_quorum(&replicas)?;
         self.replicas.restart(replicas.all());
         self.pages.clear();
         self.asked_whole.clear();
@@ -255,6 +247,7 @@ impl ScanOperation {
                     Bytes::new()
                 },
                 reverse: self.order == Order::Descending,
+                as_reads: self.ctx.view.feature_level() >= SHARED_READS,
             });
             let send = self.ctx.send(node, attempt, now, page);
             effects.push(Effect::Send(send));
@@ -263,17 +256,14 @@ impl ScanOperation {
 
     /// Whether the pages contain every key of `must_show` in the range that they cover.
     fn shows_enough(&self) -> bool {
-        let ends = self
-            .pages
-            .iter()
-            .filter_map(|(_, page)| page.reached.as_deref());
+        let ends = self.pages.iter().filter_map(|page| page.reached.as_deref());
         let end = ends.min();
         let is_covered = |hash: &&KeyHash| {
             let at = hash.0.to_be_bytes();
             let begun = at[..] >= self.after[..] && **hash <= self.token_range.1;
             begun && end.is_none_or(|end| at[..] <= *end)
         };
-        let floor = self.pages.iter().map(|(_, page)| page.floor).max();
+        let floor = self.pages.iter().map(|page| page.floor).max();
         let unpurged = self
             .must_show
             .iter()
@@ -282,9 +272,8 @@ impl ScanOperation {
         if must_show.peek().is_none() {
             return true;
         }
-        let bucket = self.ctx.bucket().number;
-        let keys = self.pages.iter().flat_map(|(_, page)| page_keys(page));
-        let shown: BTreeSet<_> = keys.map(|key| self.ctx.view.hash(bucket, key)).collect();
+        let keys = self.pages.iter().flat_map(|page| &page.keys);
+        let shown: BTreeSet<_> = keys.map(|listed| listed.position).collect();
         must_show.all(|hash| shown.contains(hash))
     }
 
@@ -292,13 +281,13 @@ impl ScanOperation {
         if self.completed {
             return;
         }
-        let has = |node| self.pages.iter().any(|(from, _)| *from == node);
+        let has = |node| self.pages.iter().any(|page| page.node == node);
         let is_answered = self.quorum.is_met(has);
         if is_answered && self.shows_enough() {
             self.completed = true;
             let outstanding = self.replicas.outstanding();
             effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-            effects.push(Effect::Complete(Ok(self.merge(core))));
+            effects.push(Effect::Complete(Ok(self.merge(core, now))));
             return;
         }
         if is_answered && !self.widened {
@@ -322,36 +311,27 @@ impl ScanOperation {
     }
 
     /// Merges the replicas' pages into one.
-    fn merge(&mut self, core: &Core) -> ScanDone {
+    fn merge(&mut self, core: &mut Core, now: Now) -> ScanDone {
         let bucket = self.ctx.bucket().number;
-        let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
-        let count = pages.len();
+        let mut pages = std::mem::take(&mut self.pages);
         let cuts = pages.iter().filter_map(|page| page.reached.clone());
         let cut = if fault!(core, CutIgnored) != (self.order == Order::Descending) {
             cuts.max()
         } else {
             cuts.min()
         };
-        let mut entries = BTreeMap::<Bytes, Vec<PageEntry>>::new();
-        let mut keys = BTreeMap::<Bytes, Vec<PageKey>>::new();
-        let hasher = self.ctx.hasher();
-        let at = |key: &[u8]| {
-            let is_cut = |at: &Bytes| cut.as_ref().is_some_and(|cut| self.order.precedes(cut, at));
-            Some(hasher.storage_key(key)).filter(|at| !is_cut(at))
-        };
-        for page in pages {
-            for entry in page.entries {
-                if let Some(at) = at(&entry.key) {
-                    entries.entry(at).or_default().push(entry);
-                }
-            }
-            for key in page.keys {
-                if let Some(at) = at(&key.key) {
-                    keys.entry(at).or_default().push(key);
-                }
+        if let Some(cut) = &cut {
+            let hasher = self.ctx.hasher();
+            let is_within = |one: &Listed| !self.order.precedes(cut, &hasher.storage_key(&one.key));
+            for page in &mut pages {
+                page.keys.truncate(page.keys.partition_point(is_within));
             }
         }
-        let mut done = ScanDone {
+        let agree = |key: &Bytes, replies: &mut [(NodeId, Answer)]| {
+            Agreed::of(core, now, &self.ctx, &self.quorum, key, replies)
+        };
+        ScanDone {
+            entries: listing::merge(pages, self.order, agree),
             bucket,
             is_whole: cut.is_none(),
             cursor: match cut {
@@ -361,23 +341,7 @@ impl ScanOperation {
             },
             order: self.order,
             after: self.after.clone(),
-            ..ScanDone::default()
-        };
-        for entries in entries.into_values() {
-            match agreed_entry(bucket, entries, count) {
-                Ok(scanned) => done.entries.push(scanned),
-                Err(key) => done.unsettled.push(key),
-            }
         }
-        for keys in keys.into_values() {
-            let list = if are_absent(&keys, count) {
-                &mut done.absent
-            } else {
-                &mut done.unsettled
-            };
-            list.extend(keys.into_iter().next().map(|key| key.key));
-        }
-        done
     }
 
     fn fail(&mut self, error: Error, effects: &mut Effects<ScanDone>) {
@@ -386,19 +350,25 @@ impl ScanOperation {
         }
     }
 
-    /// Checks that a page is ordered and within the requested range.
-    fn check(&self, page: &Page) -> std::result::Result<(), &'static str> {
+    /// Decodes a page, and checks that it is ordered and within the requested range.
+    fn check(&self, node: NodeId, page: Page) -> std::result::Result<Listing, &'static str> {
         let hasher = self.ctx.hasher();
+        let page = Listing::new(node, page, hasher).ok_or("a malformed page")?;
         let precedes = |one: &[u8], other: &[u8]| self.order.precedes(one, other);
+        let at = |listed: &Listed| hasher.storage_key(&listed.key);
         let (from, until) = self.token_range;
-        let mut last = self.after.clone();
-        for key in page_keys(page) {
-            let at = hasher.storage_key(key);
-            if !(from..=until).contains(&position(&at)) || !precedes(&last, &at) {
-                return Err("keys out of order or outside the token range");
-            }
-            last = at;
+        let mut pairs = page.keys.iter().zip(page.keys.iter().skip(1));
+        let is_first_late = |first| precedes(&self.after, &at(first));
+        if !page
+            .keys
+            .iter()
+            .all(|one| (from..=until).contains(&one.position))
+            || !page.keys.front().is_none_or(is_first_late)
+            || !pairs.all(|(one, next)| self.order.compare(one.place(), next.place()).is_lt())
+        {
+            return Err("keys out of order or outside the token range");
         }
+        let last = page.keys.back().map_or_else(|| self.after.clone(), at);
         match &page.reached {
             Some(reached) if precedes(reached, &last) || !precedes(&self.after, reached) => {
                 Err("a page that ends before it starts")
@@ -406,48 +376,9 @@ impl ScanOperation {
             Some(reached) if position(reached) > self.token_range.1 => {
                 Err("a page of another token range")
             }
-            Some(_) | None => Ok(()),
+            Some(_) | None => Ok(page),
         }
     }
-}
-
-fn page_keys(page: &Page) -> impl Iterator<Item = &Bytes> {
-    let entries = page.entries.iter().map(|entry| &entry.key);
-    entries.chain(page.keys.iter().map(|key| &key.key))
-}
-
-/// The entry on which all `count` replicas agree. Fails with the key if they differ or the record
-/// is corrupt.
-fn agreed_entry(
-    bucket: u32,
-    entries: Vec<PageEntry>,
-    count: usize,
-) -> std::result::Result<Scanned, Bytes> {
-    let (first, others) = entries.split_first().expect("a key comes with an entry");
-    let same = |entry: &PageEntry| entry.head.freshness(&first.head) == Ordering::Equal;
-    let agree = entries.len() == count && others.iter().all(same);
-    let key = first.key.clone();
-    let head = first.head;
-    let value = entries.into_iter().find_map(|entry| entry.value);
-    let sound = match (&value, head.kind) {
-        (Some(value), Kind::Value) => {
-            let value = value.clone();
-            Record { head, value }.verify(bucket, &key)
-        }
-        (Some(_), Kind::Tombstone) | (None, _) => head.verify_expiry(bucket, &key),
-    };
-    if agree && sound.is_ok() {
-        Ok(Scanned { key, head, value })
-    } else {
-        Err(key)
-    }
-}
-
-/// Whether all `count` replicas report the key as absent, in the same state. A replica that omits
-/// the key may have missed both the write and the delete.
-fn are_absent(keys: &[PageKey], count: usize) -> bool {
-    let first = keys.first().and_then(|key| key.absent);
-    first.is_some() && keys.len() == count && keys.iter().all(|key| key.absent == first)
 }
 
 /// The hash at which a cursor points.
@@ -516,10 +447,10 @@ impl Coordinator for ScanOperation {
             &response,
         ));
         match response {
-            Ok(Answer::Page(page)) => match self.check(&page) {
-                Ok(()) => {
+            Ok(Answer::Page(page)) => match self.check(node, page) {
+                Ok(page) => {
                     self.replicas.set(node, ReplicaState::Done);
-                    self.pages.push((node, page));
+                    self.pages.push(page);
                 }
                 Err(why) => self.replicas.lose(node, unsound(why)),
             },

@@ -15,7 +15,6 @@ use annulet_protocol::group::KeyHasher;
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::level::Level;
-use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::PAST_MAX;
 use annulet_protocol::time::Now;
@@ -325,12 +324,12 @@ impl Session {
         }
     }
 
-    /// Records a version that a scan found on a majority; `None` if the key was absent and had no
+    /// Records a state that a scan found on a majority; `None` if the key was absent and had no
     /// version. Never evicts another key: an entry that does not fit counts as evicted at once.
-    pub fn pass(&mut self, key_id: KeyId, version: Option<Version>) {
+    pub fn pass(&mut self, key_id: KeyId, known: Option<Known>) {
         let room = self.entries.len() < SESSION_KEYS_MAX || self.entries.contains_key(&key_id);
-        match version.filter(|_| room) {
-            Some(version) => self.observe(key_id, Known::Version(version), true),
+        match known.filter(|_| room) {
+            Some(known) => self.observe(key_id, known, true),
             None => self.overflowed = true,
         }
     }

@@ -27,6 +27,7 @@
 
 mod accept;
 mod backoff;
+mod batched;
 mod deciding;
 mod delegate;
 mod events;
@@ -45,6 +46,7 @@ mod tests;
 pub mod update;
 pub mod votes;
 
+pub(crate) use batched::agreed;
 pub use outcome::{Resolved, StrongDone};
 
 use super::attempts::{Plan, ReplicaState, Replicas};
@@ -467,15 +469,7 @@ impl StrongOperation {
         let bucket = self.ctx.bucket().number;
         let key = &self.ctx.key[..];
         let is_promise = self.phase == Phase::Prepare;
-        let sound = promise.accepted.as_ref().is_none_or(|shown| {
-            let value = shown.value.as_ref();
-            let register = match shown.register() {
-                Some(register) => register.verify(bucket, key).is_ok(),
-                None => !self.wants_log() && shown.head.verify(bucket, key).is_ok(),
-            };
-            let value = value.is_none_or(|v| shown.head.verify_value(bucket, key, v).is_ok());
-            register && value && shown.ballot <= promise.promised
-        });
+        let sound = votes::is_sound(&promise, bucket, key, self.wants_log());
         if !sound || is_promise && promise.promised != self.ballot {
             let why = format!("node {node} sent a corrupt register");
             let error = Error::new(ErrorKind::Unavailable, why);

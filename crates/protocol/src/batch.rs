@@ -3,22 +3,26 @@
 //! A batch adds no semantics. The server [unfolds](unfold) it into one operation per key, answers
 //! each by the usual rules, and folds the answers. Batching saves the field names and allocations
 //! of each operation, which for short values cost more than the lookup. The `writes` module has the
-//! format of batched writes.
+//! format of batched writes, and `promises` that of the answers in a `strong` bucket.
 //!
 //! Keys are concatenated, each prefixed with its length (2 bytes). Answers are concatenated too,
 //! each prefixed with a tag byte. Sizes are in bytes, and all numbers are big-endian.
 //!
-//! | lowest two bits of the tag | followed by |
+//! | tag, without its flags | followed by |
 //! |---|---|
 //! | 0: nothing is stored | the floor (8) |
 //! | 1: a record header | the header |
 //! | 2: a record | its header, the value's length (4), the value |
 //! | 3: refused | nothing: the answer is the next entry in the list of refusals |
+//! | 16: a siblings record | its length (4), the sealed record |
+//! | 17: a siblings record without values | the same |
+//! | 128: a promise | the promise |
 //!
 //! A record header is the timestamp (8), writer (16) and checksum (8); the operation's client (16),
 //! sequence number (8) and first-sent time (8); and, if bit 3 is set, the expiry's time (8),
 //! timestamp (8) and checksum (4). Bit 2 marks a tombstone. All other bits are 0.
 
+mod promises;
 mod writes;
 
 use crate::bounded;
@@ -26,6 +30,8 @@ use crate::ids::{Incarnation, OpId};
 use crate::limits::OPERATIONS_MAX;
 use crate::message::{Absent, Answer, Operation, Read, Refusal, RefusalKind, is_false};
 use crate::record::{Expiry, Head, Kind, Record, Version};
+use crate::register::message::ReadRegister;
+use crate::siblings::message::Found;
 use crate::timestamp::Stamp;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -35,13 +41,15 @@ const ABSENT: u8 = 0;
 const HEAD: u8 = 1;
 const RECORD: u8 = 2;
 const REFUSED: u8 = 3;
+const SIBLINGS: u8 = 16;
+const BARE_SIBLINGS: u8 = 17;
 const TOMBSTONE: u8 = 1 << 2;
 const HAS_EXPIRY: u8 = 1 << 3;
-/// Most bytes of an answer besides its value.
+/// Most bytes of an `lww` answer besides its value.
 const ANSWER_BYTES_MAX: usize = 1 + 64 + 20 + 4;
 
-/// Reads several keys of an `lww` bucket. Each key counts as one operation towards
-/// [`OPERATIONS_MAX`].
+/// Reads several keys of a bucket. Each key counts as one operation towards [`OPERATIONS_MAX`].
+/// Below level [`SHARED_READS`](crate::features::SHARED_READS), the bucket's mode must be `lww`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReadMany {
     /// Number of the bucket.
@@ -54,6 +62,27 @@ pub struct ReadMany {
     /// As [`Read::value_bytes_max`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_bytes_max: Option<u32>,
+    /// The bucket is `strong`, so each key is a [`ReadRegister`] without the log.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub registers: bool,
+}
+
+impl ReadMany {
+    fn read(&self, key: Bytes) -> Operation {
+        if self.registers {
+            return Operation::ReadRegister(ReadRegister {
+                bucket: self.bucket,
+                key,
+                value_bytes_max: self.value_bytes_max,
+                with_log: false,
+            });
+        }
+        Operation::Read(Read {
+            head_only: self.head_only,
+            value_bytes_max: self.value_bytes_max,
+            ..Read::new(self.bucket, key)
+        })
+    }
 }
 
 /// A non-empty list of keys in wire format.
@@ -136,6 +165,8 @@ impl FoundMany {
     pub fn new(answers: &[Answer]) -> Self {
         let size = |answer: &Answer| match answer {
             Answer::Found(record) => ANSWER_BYTES_MAX + record.value.len(),
+            Answer::Siblings(found) => 1 + 4 + found.record.len(),
+            Answer::Promise(promise) => promises::bytes_max(promise),
             _ => ANSWER_BYTES_MAX,
         };
         let mut bytes = Vec::with_capacity(answers.iter().map(size).sum());
@@ -148,6 +179,11 @@ impl FoundMany {
                     bytes.put_u8(ABSENT);
                     bytes.put_u64(floor.0);
                 }
+                Answer::Siblings(Found { record, bare }) => {
+                    bytes.put_u8(if *bare { BARE_SIBLINGS } else { SIBLINGS });
+                    put_value(&mut bytes, record);
+                }
+                Answer::Promise(promise) => promises::put(&mut bytes, promise),
                 other => {
                     bytes.put_u8(REFUSED);
                     refusals.push(refusal(other));
@@ -159,7 +195,7 @@ impl FoundMany {
     }
 
     /// Decodes exactly `count` answers, or returns `None`. Values are copied, so that keeping one
-    /// does not keep the whole buffer alive.
+    /// does not keep the whole buffer alive. Decoding a siblings record copies its values.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
         let mut rest = &self.answers[..];
         let mut refusals = self.refusals.into_iter();
@@ -171,6 +207,13 @@ impl FoundMany {
                     floor: Stamp(take_number(&mut rest)?),
                 }),
                 (REFUSED, _) => Answer::Refused(refusals.next()?),
+                (SIBLINGS | BARE_SIBLINGS, _) => Answer::Siblings(Found {
+                    record: self.answers.slice_ref(take_value(&mut rest)?),
+                    bare: flags == BARE_SIBLINGS,
+                }),
+                (promises::PROMISE.., _) => {
+                    Answer::Promise(Box::new(promises::take(&mut rest, flags)?))
+                }
                 (_, HEAD) => Answer::FoundHead(take_head(&mut rest, flags)?),
                 (_, RECORD) => {
                     let head = take_head(&mut rest, flags)?;
@@ -189,7 +232,7 @@ fn refusal(answer: &Answer) -> Refusal {
     match answer {
         Answer::Refused(refusal) => refusal.clone(),
         _ => {
-            let why = "batch operations require an lww bucket";
+            let why = "the bucket's mode does not support this batch operation";
             Refusal::new(RefusalKind::WrongMode, why)
         }
     }
@@ -197,7 +240,11 @@ fn refusal(answer: &Answer) -> Refusal {
 
 fn put_record(bytes: &mut Vec<u8>, Record { head, value }: &Record) {
     put_head(bytes, RECORD, head);
-    // No value is longer than `VALUE_BYTES_MAX`.
+    put_value(bytes, value);
+}
+
+fn put_value(bytes: &mut Vec<u8>, value: &[u8]) {
+    // No value or siblings record is nearly 4 GiB long.
     bytes.put_u32(value.len() as u32);
     bytes.put_slice(value);
 }
@@ -226,9 +273,7 @@ fn put_head(bytes: &mut Vec<u8>, what: u8, head: &Head) {
     let flags = flag(head.kind == Kind::Tombstone, TOMBSTONE);
     bytes.put_u8(what | flags | flag(head.expiry.is_some(), HAS_EXPIRY));
     put_version(bytes, &head.version);
-    bytes.put_slice(&head.op.client.0);
-    bytes.put_u64(head.op.sequence);
-    bytes.put_u64(head.op.first_sent_ms);
+    put_op(bytes, &head.op);
     if let Some(expiry) = head.expiry {
         bytes.put_u64(expiry.at_ms);
         bytes.put_u64(expiry.stamp.0);
@@ -239,11 +284,7 @@ fn put_head(bytes: &mut Vec<u8>, what: u8, head: &Head) {
 fn take_head(rest: &mut &[u8], flags: u8) -> Option<Head> {
     Some(Head {
         version: take_version(rest)?,
-        op: OpId {
-            client: Incarnation(take(rest)?),
-            sequence: take_number(rest)?,
-            first_sent_ms: take_number(rest)?,
-        },
+        op: take_op(rest)?,
         kind: match flags & TOMBSTONE {
             0 => Kind::Value,
             _ => Kind::Tombstone,
@@ -256,6 +297,20 @@ fn take_head(rest: &mut &[u8], flags: u8) -> Option<Head> {
                 checksum: u32::from_be_bytes(take(rest)?),
             }),
         },
+    })
+}
+
+fn put_op(bytes: &mut Vec<u8>, op: &OpId) {
+    bytes.put_slice(&op.client.0);
+    bytes.put_u64(op.sequence);
+    bytes.put_u64(op.first_sent_ms);
+}
+
+fn take_op(rest: &mut &[u8]) -> Option<OpId> {
+    Some(OpId {
+        client: Incarnation(take(rest)?),
+        sequence: take_number(rest)?,
+        first_sent_ms: take_number(rest)?,
     })
 }
 
@@ -305,13 +360,9 @@ pub fn unfold(operations: &mut Vec<Operation>) -> Folds {
     let unfolded = Vec::with_capacity(operations.iter().map(Operation::count).sum());
     for operation in std::mem::replace(operations, unfolded) {
         match operation {
-            Operation::ReadMany(many) => operations.extend(many.keys.iter().map(|key| {
-                Operation::Read(Read {
-                    head_only: many.head_only,
-                    value_bytes_max: many.value_bytes_max,
-                    ..Read::new(many.bucket, key)
-                })
-            })),
+            Operation::ReadMany(many) => {
+                operations.extend(many.keys.iter().map(|key| many.read(key)));
+            }
             Operation::WriteMany(many) => operations.extend(many.writes().map(Operation::Write)),
             other => operations.push(other),
         }
@@ -382,6 +433,11 @@ mod tests {
             records().prop_map(Answer::Found),
             records().prop_map(|record| Answer::FoundHead(record.head)),
             any::<u64>().prop_map(Stamp).prop_map(absent),
+            promises::tests::promises().prop_map(|one| Answer::Promise(Box::new(one))),
+            any::<(Vec<u8>, bool)>().prop_map(|(record, bare)| {
+                let record = record.into();
+                Answer::Siblings(Found { record, bare })
+            }),
             Just(refused(RefusalKind::NotReplica)),
             Just(refused(RefusalKind::Corrupt)),
         ];
@@ -405,7 +461,7 @@ mod tests {
 
         #[test]
         fn whatever_is_read_has_these_very_bytes(
-            bytes in prop::collection::vec(prop_oneof![0..20u8, Just(0)], 0..100),
+            bytes in prop::collection::vec(prop_oneof![0..20u8, 128..160u8, Just(0)], 0..200),
         ) {
             let found = FoundMany { answers: bytes.clone().into(), refusals: Vec::new() };
             for answers in (0..12).filter_map(|count| found.clone().read(count)) {
@@ -435,6 +491,7 @@ mod tests {
                 keys: Keys::new(keys.iter().map(|key| key.as_bytes())).unwrap(),
                 head_only: true,
                 value_bytes_max: Some(9),
+                registers: false,
             })
         };
         let read = |key: &'static str| {

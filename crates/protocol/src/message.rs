@@ -216,6 +216,16 @@ impl Answer {
             _ => None,
         }
     }
+
+    /// The bytes of the values that a read has found. A siblings record counts in full.
+    pub fn value_bytes(&self) -> usize {
+        match self {
+            Self::Found(record) => record.value.len(),
+            Self::Siblings(found) => found.record.len(),
+            Self::Promise(promise) => promise.value().map_or(0, Bytes::len),
+            _ => 0,
+        }
+    }
 }
 
 impl Read {
@@ -345,7 +355,7 @@ tagged! {
         FoundLength(Box<FoundLength>) = "found_length",
         /// Nothing is stored.
         Absent(Absent) = "absent",
-        /// `Found`, `FoundHead`, `Absent` or a refusal for each key of a batch.
+        /// The answer to a read, or a refusal, for each key of a batch.
         FoundMany(FoundMany) = "found_many",
         /// The stored siblings.
         Siblings(SiblingsFound) = "siblings",

@@ -1,5 +1,6 @@
 //! Paged scans of a token range, in storage key order.
 
+use crate::batch::{FoundMany, Keys};
 use crate::hash::KeyHash;
 use crate::record::Head;
 use crate::timestamp::Stamp;
@@ -31,6 +32,9 @@ pub struct Scan {
     /// Read in descending order, from before `after`. Only for a range of one position.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reverse: bool,
+    /// Answer in [`Page::reads`]. Needs level [`SHARED_READS`](crate::features::SHARED_READS).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub as_reads: bool,
 }
 
 /// One page of a scan: everything from the requested position to `reached`.
@@ -48,6 +52,18 @@ pub struct Page {
     /// Keys that were deleted at or below this timestamp may be missing from the page.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub floor: Stamp,
+    /// Replaces `entries` and `keys` if the scan asks for it. `None` if the page has no key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Box<PageReads>>,
+}
+
+/// The keys of a page in any mode, each with the answer to a read of it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PageReads {
+    /// The keys for which something is stored, in the order of the scan.
+    pub keys: Keys,
+    /// An answer for each key. Only a corrupt record is refused.
+    pub found: FoundMany,
 }
 
 /// A record in a page.

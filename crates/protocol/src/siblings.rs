@@ -236,6 +236,11 @@ impl Siblings {
         self.past.iter().map(|(op, past)| (op, *past))
     }
 
+    /// Whether it has a value that has not expired at `now_ms`.
+    pub fn is_live(&self, now_ms: u64) -> bool {
+        self.iter().any(|one| !one.write.is_expired(now_ms))
+    }
+
     /// Whether the record is empty, and so need not be stored.
     pub fn is_nothing(&self) -> bool {
         self.siblings.is_empty() && self.vector.is_empty() && self.past.is_empty()

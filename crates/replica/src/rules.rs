@@ -657,7 +657,12 @@ fn answer_read(
     };
     let floor = place.range_state.floor();
     if place.bucket.mode == Mode::Siblings {
-        return siblings::answer_read(store, read, floor, storage_key, entry, hint);
+        let found = entry
+            .and_then(|entry| siblings::read_record(store, read, floor, storage_key, entry, hint));
+        return match found {
+            Ok((record, bare)) => siblings::answer_read(read, &record, bare),
+            Err(error) => Answer::Refused(refusal(error)),
+        };
     }
     let hint = hint.and_then(|hint| match hint.record {
         HintRecord::Lww(record) => Some(record),

@@ -18,7 +18,6 @@ use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
 };
-use annulet_protocol::register::message::Promise;
 use annulet_replica::fair::Flow;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use bytes::Bytes;
@@ -56,13 +55,6 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     Err(refusal(status, kind, why))
 }
 
-/// The size of the accepted value in a Paxos promise.
-fn shown_bytes(promise: &Promise) -> usize {
-    let shown = promise.accepted.as_ref();
-    let value = shown.and_then(|shown| shown.value.as_ref());
-    value.map_or(0, Bytes::len)
-}
-
 /// The approximate encoded size of an answer.
 fn answer_bytes(answer: &Answer) -> usize {
     const HEAD_BYTES: usize = 200;
@@ -71,11 +63,13 @@ fn answer_bytes(answer: &Answer) -> usize {
         Answer::Found(record) => HEAD_BYTES + record.value.len(),
         Answer::Siblings(found) => NAMES_BYTES + found.record.len(),
         Answer::DotAssigned(assigned) => NAMES_BYTES + assigned.record.len(),
-        Answer::Promise(promise) => HEAD_BYTES + shown_bytes(promise),
+        Answer::Promise(_) => HEAD_BYTES + answer.value_bytes(),
         Answer::Page(page) => {
             let bytes = |value: &Bytes| NAMES_BYTES + value.len();
             let values = page.entries.iter().filter_map(|entry| entry.value.as_ref());
-            HEAD_BYTES + values.map(bytes).sum::<usize>()
+            let reads = page.reads.as_ref();
+            let reads = reads.map_or(0, |reads| reads.keys.size() + reads.found.answers.len());
+            HEAD_BYTES + values.map(bytes).sum::<usize>() + reads
         }
         Answer::Settled(settled) => HEAD_BYTES + settled.value.as_ref().map_or(0, Bytes::len),
         Answer::Copied(page) => HEAD_BYTES + page.bytes(),
@@ -90,7 +84,7 @@ fn answer_bytes(answer: &Answer) -> usize {
 fn is_read(answer: &Answer) -> bool {
     match answer {
         Answer::Found(_) | Answer::Siblings(_) | Answer::Page(_) | Answer::Settled(_) => true,
-        Answer::Promise(promise) => shown_bytes(promise) > INLINE_VALUE_BYTES_MAX,
+        Answer::Promise(_) => answer.value_bytes() > INLINE_VALUE_BYTES_MAX,
         _ => false,
     }
 }
@@ -266,7 +260,7 @@ fn refuse_all(operations: &[Operation], refusal: Refusal) -> Answered {
 fn value_of(answer: &Answer) -> Option<&Bytes> {
     match answer {
         Answer::Found(record) => Some(&record.value),
-        Answer::Promise(promise) => promise.accepted.as_ref()?.value.as_ref(),
+        Answer::Promise(promise) => promise.value(),
         _ => None,
     }
 }
@@ -409,7 +403,7 @@ mod tests {
     use annulet_protocol::message::Load;
     use annulet_protocol::record::{Origin, Record};
     use annulet_protocol::register::Register;
-    use annulet_protocol::register::message::Shown;
+    use annulet_protocol::register::message::{Promise, Shown};
     use annulet_protocol::siblings::message::DotAssigned;
     use annulet_protocol::timestamp::Stamp;
 

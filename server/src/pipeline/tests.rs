@@ -676,6 +676,7 @@ fn first_page(bench: &Bench) -> Operation {
         value_bytes_max: 0,
         prefix: Bytes::new(),
         reverse: false,
+        as_reads: false,
     })
 }
 

@@ -271,6 +271,7 @@ async fn batch_read_returns_the_same_answers_as_single_reads() {
         keys: Keys::new(keys.iter().map(|key| key.as_bytes())).expect("there are keys"),
         head_only: false,
         value_bytes_max: None,
+        registers: false,
     });
     let answers = caller.operations(vec![put("c", "1"), many, get("a")]).await;
     let [Answer::Written(_), Answer::FoundMany(found), last] = &answers[..] else {

@@ -117,6 +117,7 @@ mod key_queue;
 mod levels;
 mod locks;
 mod losses;
+mod machine;
 mod members;
 mod metadata;
 mod network;
@@ -218,6 +219,12 @@ pub enum Fault {
     /// A fault in the client.
     #[cfg(feature = "faults")]
     Client(annulet_coordinator::client::Fault),
+    /// A fault in the client that affects only its batched reads.
+    #[cfg(feature = "faults")]
+    Batches(annulet_coordinator::client::Fault),
+    /// A fault in the client that affects only the pages of its scans.
+    #[cfg(feature = "faults")]
+    Pages(annulet_coordinator::client::Fault),
     /// A fault in the metadata log.
     #[cfg(feature = "faults")]
     Metadata(annulet_replica::metadata::Fault),

@@ -2,18 +2,21 @@
 
 use super::Kind;
 use crate::bucket::pacing::Paced;
-use crate::bucket::{Bucket, RawEntry, Stamped, written};
+use crate::bucket::{Bucket, RawEntry, Stamped, siblings, written};
 use crate::driver::run::run_parts;
 use crate::net::host::Host;
 use crate::options::{ReadOptions, WriteOptions, Written};
 use annulet_coordinator::batch::Callback;
-use annulet_coordinator::batch::read::BatchRead;
+use annulet_coordinator::batch::read::{BatchRead, BatchedRead};
 use annulet_coordinator::batch::write::BatchWrite;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_coordinator::policy::admission::ALONE_BYTES;
-use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::read::ReadOperation;
+use annulet_coordinator::siblings::read::SiblingsRead;
+use annulet_coordinator::strong::StrongOperation;
 use annulet_coordinator::{Error, Outcome, Result};
+use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
 use annulet_protocol::register::Condition;
 use annulet_ring::quorum::Side;
@@ -288,13 +291,33 @@ async fn read_batch(
         Ok(begun) => begun,
         Err(error) => return fail(count, &error, callback),
     };
-    let callback = move |index, done: Result<ReadDone>| callback(index, done.map(RawEntry::of));
-    let shared = bucket.client.shared();
-    let deadline_ms = start.deadline_ms;
-    let batch = BatchRead::new(start, keys, Box::new(callback));
     let cancelled = stream::iter(gone).chain(cancelled);
-    run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
+    let batch = (start, keys, callback);
+    match batch.0.bucket().mode {
+        Mode::Lww => run_reads::<ReadOperation>(bucket, batch, RawEntry::of, cancelled).await,
+        Mode::Strong => {
+            run_reads::<StrongOperation>(bucket, batch, RawEntry::of_register, cancelled).await;
+        }
+        Mode::Siblings => {
+            let entry = |done| siblings::entry(done).map(|entry| RawEntry::Whole(Box::new(entry)));
+            run_reads::<SiblingsRead>(bucket, batch, entry, cancelled).await;
+        }
+    }
     paced
+}
+
+/// Runs a batch of the gets `R`, and converts each result with `entry`.
+async fn run_reads<R: BatchedRead + Send + 'static>(
+    bucket: &Bucket,
+    (start, keys, mut callback): (OpContext, Vec<Bytes>, Callback<Option<RawEntry>>),
+    entry: fn(R::Done) -> Option<RawEntry>,
+    cancelled: impl Stream<Item = usize> + Send,
+) {
+    let span = span(bucket, keys.len());
+    let deadline_ms = start.deadline_ms;
+    let callback = move |index, done: Result<R::Done>| callback(index, done.map(entry));
+    let batch = BatchRead::<R>::new(start, keys, Box::new(callback));
+    run_parts(span, bucket.client.shared(), batch, deadline_ms, cancelled).await;
 }
 
 /// Waits until a batch may start, and meanwhile answers the requests that are cancelled. Returns

@@ -325,6 +325,7 @@ fn batches_of_many(most: usize) -> Vec<usize> {
             keys: Keys::new(std::iter::repeat_n(&b"k"[..], keys)).expect("there are keys"),
             head_only: false,
             value_bytes_max: None,
+            registers: false,
         });
         queue.push(0, many);
     }

@@ -9,13 +9,13 @@ use annulet_protocol::view::View;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-pub(super) struct Collected<C, T> {
-    pub(super) batch: C,
+pub(crate) struct Collected<C, T> {
+    pub(crate) batch: C,
     results: Receiver<(usize, Result<T>)>,
 }
 
 impl<C, T: Send + 'static> Collected<C, T> {
-    pub(super) fn new(batch: impl FnOnce(Callback<T>) -> C) -> Self {
+    pub(crate) fn new(batch: impl FnOnce(Callback<T>) -> C) -> Self {
         let (sender, results) = channel();
         // A test may drop the receiver first.
         let batch = batch(Box::new(move |number, result| {

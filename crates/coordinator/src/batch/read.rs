@@ -1,30 +1,37 @@
-//! Gets of many keys of a last-write-wins bucket, with one message to each server.
+//! Gets of many keys of a bucket, with one message to each server.
 //!
-//! Nearly always, the replicas that a get asks first reply promptly and agree. Such a key needs no
-//! state machine and gets its result at once. If replicas differ, refuse, fail or are slow, the key
-//! gets the [`ReadOperation`] that it would have had alone, primed with the requests and replies so
-//! far. Retries, hedging, read repair and timeouts are therefore decided in one place.
+//! Nearly always, the replicas that a get asks first reply promptly and [agree](Agreed). Such a key
+//! needs no state machine and gets its result at once. If replicas differ, refuse, fail or are
+//! slow, the key gets the coordinator that it would have had alone, primed with the requests and
+//! replies so far. Retries, hedging, read repair and timeouts are therefore decided in one place.
 //!
 //! # Layout
 //! - this file: replies and timers
 //! - `ask`: which server is asked for which keys
+//! - `modes`: what differs between the modes of buckets
 
 mod ask;
+mod modes;
+
+pub(crate) use modes::replay_requests;
+pub use modes::{BatchedRead, FromAgreed};
 
 use super::{Batch, Callback, PARTS_MAX, Parts};
+use crate::agreement::Agreed;
 use crate::attempts::travel_ms;
 use crate::client::{Core, Now, OpContext};
 use crate::error::Result;
-use crate::read::{ReadDone, ReadOperation};
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::features::SHARED_READS;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::Answer;
-use annulet_protocol::record::{Head, Record};
 use annulet_protocol::view::View;
 use ask::{Purpose, Question, Route};
 use bytes::Bytes;
+use modes::asked_attempt;
 use smallvec::SmallVec;
 use std::iter;
 use std::sync::Arc;
@@ -36,9 +43,13 @@ const SHARED_PART: u16 = (PARTS_MAX - 1) as u16;
 /// Above this mean value size, keys are read separately.
 const MEAN_BYTES_MAX: usize = 4 << 10;
 
-/// A batch of gets that share their messages.
-#[derive(Debug)]
-pub struct BatchRead {
+/// Whether the nodes of this view answer shared reads of the bucket.
+pub fn can_share_reads(view: &View, bucket: &Bucket) -> bool {
+    bucket.mode == Mode::Lww || view.feature_level() >= SHARED_READS
+}
+
+/// A batch of gets that share their messages. `R` is the coordinator of a single get.
+pub struct BatchRead<R: BatchedRead> {
     /// Has no key, and the op id of the first key.
     ctx: OpContext,
     keys: Vec<Key>,
@@ -46,9 +57,16 @@ pub struct BatchRead {
     /// The shared messages, indexed by attempt number.
     questions: Vec<Question>,
     /// The results, and the keys that have their own coordinator.
-    parts: Batch<ReadOperation>,
+    parts: Batch<R>,
     /// Whether this batch was sampled for background read repair.
     is_checked: bool,
+}
+
+impl<R: BatchedRead> std::fmt::Debug for BatchRead<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut batch = f.debug_struct("BatchRead");
+        batch.field("keys", &self.keys).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -64,19 +82,19 @@ struct Key {
 
 #[derive(Debug)]
 enum State {
-    /// The replies so far, each with its index in the key's `questions`.
-    Open(Vec<(usize, Answer)>),
+    /// The replies so far.
+    Open(Vec<(NodeId, Answer)>),
     /// The key has its own coordinator.
     Alone,
-    /// The key has its result, and the other replicas are being compared with this header.
-    Checked(Option<Box<Head>>),
+    /// The key has its result, and the other replicas are being compared with it.
+    Checked(Box<Agreed>),
     Over,
 }
 
-impl BatchRead {
+impl<R: BatchedRead> BatchRead<R> {
     /// Gets of 1 to [`KEYS_MAX`] keys, with `ctx` from [`Core::begin_reads`]. An invalid key
     /// fails on its own.
-    pub fn new(ctx: OpContext, keys: Vec<Bytes>, callback: Callback<ReadDone>) -> Self {
+    pub fn new(ctx: OpContext, keys: Vec<Bytes>, callback: Callback<R::Done>) -> Self {
         debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
         let bucket = ctx.bucket().number;
         let key = |key: Bytes| Key {
@@ -97,15 +115,15 @@ impl BatchRead {
     }
 
     /// Reports a key's result.
-    fn give(&mut self, index: usize, result: Result<ReadDone>, effects: &mut Effects<()>) {
+    fn give(&mut self, index: usize, result: Result<R::Done>, effects: &mut Effects<()>) {
         self.keys[index].state = State::Over;
         self.parts.give(index, result, effects);
     }
 
     /// Creates the coordinator of one key.
-    fn read(&self, index: usize) -> Result<ReadOperation> {
+    fn read(&self, index: usize) -> Result<R> {
         let Key { key, hash, .. } = &self.keys[index];
-        ReadOperation::new(self.ctx.of_key(index, key.clone(), *hash), false)
+        R::get(self.ctx.of_key(index, key.clone(), *hash))
     }
 
     /// Starts a separate get of a key that is in no shared message.
@@ -127,7 +145,7 @@ impl BatchRead {
             return;
         };
         let answers = std::mem::take(answers);
-        let read = match self.read(index) {
+        let mut read = match self.read(index) {
             Ok(read) => read,
             Err(error) => return self.give(index, Err(error), effects),
         };
@@ -137,70 +155,63 @@ impl BatchRead {
             let question = &self.questions[*number as usize];
             (question.node, question.since_ms)
         });
-        let read = read.resume_from_batch(core, now, &self.routes[key.route].order, asked);
+        read.resume(core, now, &self.routes[key.route].order, asked);
         self.parts.put(index, read);
         self.parts.call(index, effects, |_| Effects::new());
-        for (nth, answer) in answers {
-            let from = self.origin(index, nth);
+        for (node, answer) in answers {
+            let from = self.origin(index, node);
             self.parts.call(index, effects, |part| {
                 part.handle_response(core, now, from, None, Ok(answer))
             });
         }
     }
 
-    /// A key's `nth` shared message, as the key's own coordinator identifies it.
-    fn origin(&self, index: usize, nth: usize) -> (NodeId, Attempt) {
-        let number = self.keys[index].questions[nth];
-        let node = self.questions[number as usize].node;
-        (node, ReadOperation::asked_attempt(nth))
+    /// A key's shared message to a node, as the key's own coordinator identifies it.
+    fn origin(&self, index: usize, node: NodeId) -> (NodeId, Attempt) {
+        let asked = self.keys[index].questions.iter();
+        let earlier = asked.take_while(|number| self.questions[**number as usize].node != node);
+        (node, asked_attempt(earlier.count()))
     }
 
-    /// Handles one key's share of a response.
+    /// Handles one key's share of a response. `position` is as in [`Question::keys`].
     fn take(
         &mut self,
         core: &mut Core,
         now: Now,
-        position: (usize, usize),
+        (position, node): ((usize, usize), NodeId),
         epoch: Option<u64>,
-        response: Response,
+        mut response: Response,
         effects: &mut Effects<()>,
     ) {
         let (index, nth) = position;
-        // Read again rather than fetch: a read is hedged and can fail over to another replica.
-        let needs_value = response
-            .as_ref()
-            .is_ok_and(|answer| nth == 0 && lacks_value(answer, core.judged_ms(now)));
+        let now_ms = core.judged_ms(now);
+        let is_omitted = |answer: &Answer| nth == 0 && omits_value(answer, now_ms);
         let key = &mut self.keys[index];
-        if let (State::Open(earlier), Ok(answer), false) = (&mut key.state, &response, needs_value)
+        if let (State::Open(replies), Ok(answer)) = (&mut key.state, &mut response)
+            && !matches!(answer, Answer::Refused(_) | Answer::Unknown)
+            && !is_omitted(answer)
         {
-            let lacks_some = earlier.len() + 1 < key.questions.len();
-            let is_shown = matches!(
-                answer,
-                Answer::Found(_) | Answer::FoundHead(_) | Answer::Absent(_)
-            );
-            if lacks_some && is_shown {
-                earlier.extend(response.ok().map(|answer| (nth, answer)));
+            replies.reserve_exact(key.questions.len() - replies.len());
+            replies.push((node, std::mem::replace(answer, Answer::Unknown)));
+            if replies.len() < key.questions.len() {
                 return;
             }
-            let all = earlier.iter().map(|(nth, answer)| (*nth, answer));
-            let all = all.chain([(nth, answer)]);
-            if !lacks_some && agree(core, self.ctx.bucket().number, &key.key, all) {
-                let first = match earlier.iter().position(|(nth, _)| *nth == 0) {
-                    Some(first) => Some(earlier.swap_remove(first).1),
-                    None => response.ok(),
-                };
-                return self.show(core, now, index, first, effects);
-            }
+            let quorum = &self.routes[key.route].quorum;
+            return match Agreed::of(core, now, &self.ctx, quorum, &key.key, replies) {
+                Some(agreed) if !agreed.lacks_value(now_ms) => {
+                    self.show(core, now, index, agreed, effects);
+                }
+                Some(_) | None => self.detach(core, now, index, effects),
+            };
         }
         self.detach(core, now, index, effects);
         if let State::Alone = self.keys[index].state {
-            let from = self.origin(index, nth);
-            self.parts.call(index, effects, |part| {
-                if needs_value {
-                    part.ask_again_for_value(core, now, from)
-                } else {
-                    part.handle_response(core, now, from, epoch, response)
+            let from = (node, asked_attempt(nth));
+            self.parts.call(index, effects, |part| match response {
+                Ok(answer) if is_omitted(&answer) => {
+                    part.handle_omitted_value(core, now, from, answer)
                 }
+                response => part.handle_response(core, now, from, epoch, response),
             });
         }
     }
@@ -211,53 +222,34 @@ impl BatchRead {
         core: &mut Core,
         now: Now,
         index: usize,
-        answer: Option<Answer>,
+        agreed: Agreed,
         effects: &mut Effects<()>,
     ) {
-        let (head, value) = match answer {
-            Some(Answer::Found(record)) => (Some(record.head), Some(record.value)),
-            _ => (None, None),
-        };
-        if let Some(head) = &head {
-            let Key { key, hash, .. } = &self.keys[index];
-            let key_id = self.ctx.hasher().id_at(*hash, key);
-            core.clock.observe(key_id, head.version.stamp, now);
-        }
-        let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
-        let value = value.filter(|_| live);
-        self.give(
-            index,
-            Ok(ReadDone {
-                head,
-                value,
-                live,
-                length: None,
-            }),
-            effects,
-        );
-        if self.is_checked {
-            self.keys[index].state = State::Checked(head.map(Box::new));
+        let checked = self.is_checked.then(|| Box::new(agreed.clone()));
+        let Key { key, hash, .. } = &self.keys[index];
+        let done = R::Done::from_agreed(agreed, core, now, &self.ctx, (*hash, key));
+        self.give(index, Ok(done), effects);
+        if let Some(checked) = checked {
+            self.keys[index].state = State::Checked(checked);
         }
     }
 
-    /// Compares another replica's header with a key's result, and starts read repair if they
-    /// differ.
+    /// Compares another replica's state with a key's result, and starts read repair if they differ.
     fn compare(
         &mut self,
         core: &mut Core,
         now: Now,
-        index: usize,
+        (index, node): (usize, NodeId),
         response: Response,
         effects: &mut Effects<()>,
     ) {
-        let State::Checked(shown) = &self.keys[index].state else {
+        let key = &self.keys[index];
+        let (State::Checked(shown), Ok(answer)) = (&key.state, response) else {
             return;
         };
-        let differs = match response {
-            Ok(Answer::FoundHead(head)) => shown.as_deref() != Some(&head),
-            Ok(Answer::Absent(_)) => shown.is_some(),
-            Ok(_) | Err(_) => false,
-        };
+        let (quorum, replies) = (&self.routes[key.route].quorum, &mut [(node, answer)]);
+        let other = Agreed::of(core, now, &self.ctx, quorum, &key.key, replies);
+        let differs = other.is_some_and(|other| !shown.is_same(&other));
         if differs && let Ok(read) = self.read(index) {
             self.keys[index].state = State::Over;
             self.parts.put(index, read);
@@ -345,47 +337,32 @@ fn split_response(response: Response, count: usize) -> (Vec<Answer>, Response) {
     }
 }
 
-/// Whether the first reply is a valid record and the others have its header, or no reply has a
-/// record.
-fn agree<'a>(
-    core: &Core,
-    bucket: u32,
-    key: &[u8],
-    mut answers: impl Iterator<Item = (usize, &'a Answer)> + Clone,
-) -> bool {
-    let head = match answers.clone().find(|(nth, _)| *nth == 0) {
-        Some((_, Answer::Found(record))) if record.verify(bucket, key).is_ok() => {
-            Some(&record.head)
+/// Whether a reply may omit a live value because of its size.
+fn omits_value(answer: &Answer, now_ms: u64) -> bool {
+    match answer {
+        Answer::FoundHead(head) => head.is_live(now_ms),
+        Answer::Siblings(found) => found.bare,
+        Answer::Promise(promise) => {
+            let mut accepted = promise.accepted.iter();
+            accepted.any(|shown| shown.value.is_none() && shown.head.is_live(now_ms))
         }
-        Some((_, Answer::Absent(_))) => None,
-        _ => return false,
-    };
-    answers.all(|(nth, answer)| match answer {
-        _ if nth == 0 => true,
-        Answer::Found(Record { head: other, .. }) | Answer::FoundHead(other) => {
-            head == Some(other) || fault!(core, HeadsNotCompared)
-        }
-        Answer::Absent(_) => head.is_none() || fault!(core, HeadsNotCompared),
         _ => false,
-    })
-}
-
-/// Whether a reply omits a live value because of its size.
-fn lacks_value(answer: &Answer, now_ms: u64) -> bool {
-    matches!(answer, Answer::FoundHead(head) if head.is_live(now_ms))
+    }
 }
 
 /// Whether the values are too large to gain from a shared message.
 fn are_long(answers: &[Answer], now_ms: u64) -> bool {
-    let bytes = |answer: &Answer| match answer {
-        Answer::Found(record) => record.value.len(),
-        _ if lacks_value(answer, now_ms) => ask::VALUE_BYTES_MAX,
-        _ => 0,
+    let bytes = |answer: &Answer| {
+        if omits_value(answer, now_ms) {
+            ask::VALUE_BYTES_MAX
+        } else {
+            answer.value_bytes()
+        }
     };
     answers.iter().map(bytes).sum::<usize>() > answers.len() * MEAN_BYTES_MAX
 }
 
-impl Coordinator for BatchRead {
+impl<R: BatchedRead> Coordinator for BatchRead<R> {
     type Done = ();
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
@@ -398,7 +375,8 @@ impl Coordinator for BatchRead {
             }
             return effects;
         }
-        let is_sampled = self.ctx.level == Level::One && core.samples(&self.ctx.op);
+        let is_sampled =
+            R::MODE != Mode::Strong && self.ctx.level == Level::One && core.samples(&self.ctx.op);
         self.is_checked =
             is_sampled && !fault!(core, RepairOff) && self.ctx.local_replicas().is_none();
         self.ask_first(core, now, &mut effects);
@@ -432,8 +410,8 @@ impl Coordinator for BatchRead {
         let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
         for (key, response) in keys.iter().copied().zip(responses) {
             match purpose {
-                Purpose::Check => self.compare(core, now, key.0, response, &mut effects),
-                _ => self.take(core, now, key, epoch, response, &mut effects),
+                Purpose::Check => self.compare(core, now, (key.0, from.0), response, &mut effects),
+                _ => self.take(core, now, (key, from.0), epoch, response, &mut effects),
             }
         }
         if self.is_checked && purpose == Purpose::Values {
@@ -454,7 +432,7 @@ impl Coordinator for BatchRead {
         for (index, nth) in &question.keys {
             let attempt = Attempt {
                 part: *index as u16,
-                ..ReadOperation::asked_attempt(*nth)
+                ..asked_attempt(*nth)
             };
             self.parts.handle_arrival(now, (from.0, attempt), bytes);
         }
@@ -510,7 +488,7 @@ impl Coordinator for BatchRead {
     }
 }
 
-impl Parts for BatchRead {
+impl<R: BatchedRead> Parts for BatchRead<R> {
     /// A shared message is cancelled with the last of its keys.
     fn cancel_part(&mut self, index: usize) -> Effects<()> {
         if !self.parts.is_open(index) {

@@ -105,6 +105,17 @@ impl OpContext {
         self.quorum_at(self.level, side, replicas)
     }
 
+    /// The replicas whose replies a read needs. A `strong` bucket has no levels.
+    ///
+    /// # Errors
+    /// As [`OpContext::quorum_at`].
+    pub(crate) fn read_quorum(&self, replicas: &ReplicaSet) -> Result<Quorum> {
+        match self.bucket().mode {
+            Mode::Lww | Mode::Siblings => self.quorum(Side::Read, replicas),
+            Mode::Strong => self.quorum_at(Level::Quorum, Side::Write, replicas),
+        }
+    }
+
     /// The quorum of these replicas at `level`.
     ///
     /// # Errors

@@ -3,46 +3,72 @@
 //! [`BatchRead`]: crate::batch::read::BatchRead
 
 use super::replies::Replies;
-use super::{Phase, Reading};
+use super::{Phase, ReadDone, Reading};
+use crate::agreement::Agreed;
 use crate::attempts::ReplicaState;
-use crate::client::{Core, Now};
+use crate::batch::read::{BatchedRead, FromAgreed, replay_requests};
+use crate::client::{Core, Now, OpContext};
+use crate::error::Result;
 use crate::{Attempt, Effects};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Answer;
 use annulet_ring::placement::replicas::Nodes;
+use bytes::Bytes;
 
-impl<S: Replies> Reading<S> {
-    /// Replaces `start` when the batch has already ranked the replicas and asked some, at the given
-    /// monotonic times. Any of them may reply with only the record header.
-    pub(crate) fn resume_from_batch(
-        mut self,
-        core: &Core,
+impl FromAgreed for ReadDone {
+    fn from_agreed(
+        agreed: Agreed,
+        core: &mut Core,
+        now: Now,
+        ctx: &OpContext,
+        (hash, key): (KeyHash, &Bytes),
+    ) -> Self {
+        let live = agreed.is_live(core.judged_ms(now));
+        let (head, value) = match agreed {
+            Agreed::Record(head, value) => {
+                let key_id = ctx.hasher().id_at(hash, key);
+                core.clock.observe(key_id, head.version.stamp, now);
+                (Some(head), value.filter(|_| live))
+            }
+            Agreed::Absent | Agreed::Register(..) | Agreed::Siblings { .. } => (None, None),
+        };
+        Self {
+            head,
+            value,
+            live,
+            length: None,
+        }
+    }
+}
+
+impl<S: Replies<Done: FromAgreed>> BatchedRead for Reading<S> {
+    const MODE: Mode = S::MODE;
+
+    fn get(ctx: OpContext) -> Result<Self> {
+        Self::new(ctx, false)
+    }
+
+    fn resume(
+        &mut self,
+        core: &mut Core,
         now: Now,
         order: &Nodes,
         asked: impl Iterator<Item = (NodeId, u64)>,
-    ) -> Self {
+    ) {
         self.order.clone_from(order);
         self.begin(core, now, Phase::Ask, order.clone());
-        for (nth, (node, since_ms)) in asked.enumerate() {
-            let attempt = self.replicas.sent(node, since_ms);
-            debug_assert_eq!(attempt, Self::asked_attempt(nth));
-        }
-        self
+        replay_requests(&mut self.replicas, asked);
     }
 
-    /// The attempt id of the `nth` request that the batch sent.
-    pub(crate) fn asked_attempt(nth: usize) -> Attempt {
-        Attempt {
-            number: nth as u32 + 1,
-            ..Attempt::default()
-        }
-    }
-
-    /// A replica left the value out of its reply, so it counts as not asked.
-    pub(crate) fn ask_again_for_value(
+    /// The replica counts as not asked. Unlike a fetch, a read is hedged and can fail over.
+    fn handle_omitted_value(
         &mut self,
         core: &mut Core,
         now: Now,
         from: (NodeId, Attempt),
+        _: Answer,
     ) -> Effects<S::Done> {
         let (node, attempt) = from;
         let mut effects = Effects::new();
@@ -53,8 +79,7 @@ impl<S: Replies> Reading<S> {
         effects
     }
 
-    /// Replaces `start` when the key already has its result: runs only the background read repair.
-    pub(crate) fn check(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
+    fn check(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
         let mut effects = Effects::new();
         self.completed = true;
         self.replicas.complete();

@@ -7,6 +7,7 @@ use annulet_protocol::features::GROUPS;
 use annulet_protocol::group::{BucketGroups, GROUP_BYTES_DEFAULT, KeyHasher};
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
+use annulet_protocol::scan::PageKey;
 use annulet_protocol::session::Token;
 
 /// The timestamp of the version that the session has seen.
@@ -60,6 +61,14 @@ fn page(keys: &[&'static str], is_cut: bool) -> Page {
     }
 }
 
+fn unread(key: &'static str) -> Scanned {
+    Scanned {
+        position: hasher().position(key.as_bytes()),
+        key: key.into(),
+        state: None,
+    }
+}
+
 #[test]
 fn descending_page_ends_where_the_shortest_response_ends() {
     let mut core = core_of(grouped());
@@ -70,8 +79,7 @@ fn descending_page_ends_where_the_shortest_response_ends() {
     rig.answer(nodes[1], Answer::Page(page(&["a/9", "a/5"], true)));
     let done = rig.done.unwrap().unwrap();
     assert_eq!(done.cursor, Some(hasher().storage_key(b"a/8")));
-    let part = part::Part::new(&grouped(), done, WALL_MS, true);
-    let unread = |key: &'static str| part::Found::Unread(key.into());
+    let part = part::Part::new(&grouped(), done);
     assert!(part.iter().eq(&[unread("a/9"), unread("a/8")]));
 }
 
@@ -156,9 +164,9 @@ fn search_finds_a_key_on_a_later_page_of_one_replica_while_another_is_silent() {
         order: Order::Ascending,
         ..ScanDone::default()
     };
-    let mut part = part::Part::new(&grouped(), lacking, WALL_MS, true).with_prefix("a/".into());
+    let mut part = part::Part::new(&grouped(), lacking).with_prefix("a/".into());
     part.apply_session(&session);
-    assert!(part.iter().eq(&[part::Found::Unread("a/secret".into())]));
+    assert!(part.iter().eq(&[unread("a/secret")]));
 }
 
 #[test]

@@ -6,95 +6,46 @@
 //! session.
 
 use super::{Order, ScanDone, Scanned, position};
+use crate::agreement::Agreed;
 use crate::session::{Placed, Session};
 use annulet_protocol::group::KeyHasher;
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::record::Version;
-use annulet_protocol::session::Known;
 use annulet_protocol::view::View;
 use bytes::Bytes;
-use std::collections::BTreeMap;
-
-/// What the scan found for one key.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Found {
-    /// A live entry, with its value unless the scan is keys-only.
-    Whole(Scanned),
-    /// The key has no value. The version is known only in `lww` buckets.
-    Gone(Bytes, Option<Version>),
-    /// The key must be read individually: the replicas disagree, the value was not inline, or the
-    /// session has seen a newer version.
-    Unread(Bytes),
-}
+use std::collections::VecDeque;
 
 /// The buffered entries of one part of a bucket, in the order of the scan.
 #[derive(Debug, Default)]
 pub struct Part {
     hasher: KeyHasher,
     order: Order,
-    /// Indexed by storage key, which is ring order.
-    found: BTreeMap<Bytes, Found>,
-    /// The cursor up to which entries have been returned.
-    returned: Bytes,
+    entries: VecDeque<Scanned>,
+    /// The cursor after which the part starts.
+    after: Bytes,
+    /// The key that was returned last.
+    last: Option<Bytes>,
     /// The cursor of the next part, or `None` if this is the last.
     end: Option<Bytes>,
     prefix: Bytes,
 }
 
-impl Found {
-    /// Expiry is evaluated at `now_ms`.
-    fn new(scanned: Scanned, now_ms: u64, keys_only: bool) -> Self {
-        if !scanned.head.is_live(now_ms) {
-            Self::Gone(scanned.key, Some(scanned.head.version))
-        } else if keys_only || scanned.value.is_some() {
-            Self::Whole(scanned)
-        } else {
-            Self::Unread(scanned.key)
-        }
-    }
-
-    fn key(&self) -> &Bytes {
-        match self {
-            Self::Whole(scanned) => &scanned.key,
-            Self::Gone(key, _) | Self::Unread(key) => key,
-        }
-    }
-
-    /// The version on which the replicas agree, if they report one.
-    fn version(&self) -> Option<Version> {
-        match self {
-            Self::Whole(scanned) => Some(scanned.head.version),
-            Self::Gone(_, version) => *version,
-            Self::Unread(_) => None,
-        }
-    }
-
-    /// Whether this is at least as new as `known`.
-    fn shows(&self, known: &Known) -> bool {
-        match (self, known) {
-            // The individual read enforces the session's guarantees.
-            (Self::Unread(_), _) => true,
-            (_, Known::Version(seen)) => self.version() >= Some(*seen),
-            (_, Known::Register(_) | Known::Siblings(_)) => false,
-        }
+impl Scanned {
+    /// Whether the key is known to have no value at `now_ms`.
+    pub fn is_gone(&self, now_ms: u64) -> bool {
+        let state = self.state.as_ref();
+        state.is_some_and(|state| !state.is_live(now_ms))
     }
 }
 
 impl Part {
-    /// Buffers the page that was read. Expiry is evaluated at `now_ms`.
-    pub fn new(view: &View, done: ScanDone, now_ms: u64, keys_only: bool) -> Self {
-        let hasher = view.hasher(done.bucket);
-        let entries = done.entries.into_iter();
-        let found = entries
-            .map(|scanned| Found::new(scanned, now_ms, keys_only))
-            .chain(done.absent.into_iter().map(|key| Found::Gone(key, None)))
-            .chain(done.unsettled.into_iter().map(Found::Unread));
-        let place = |found: Found| (hasher.storage_key(found.key()), found);
+    /// Buffers the page that was read.
+    pub fn new(view: &View, done: ScanDone) -> Self {
         Self {
-            hasher,
+            hasher: view.hasher(done.bucket),
             order: done.order,
-            found: found.map(place).collect(),
-            returned: done.after,
+            entries: done.entries.into(),
+            after: done.after,
+            last: None,
             end: done.cursor,
             prefix: Bytes::new(),
         }
@@ -103,47 +54,56 @@ impl Part {
     /// Keeps only the keys that start with `prefix`. A page may have been requested without it.
     #[must_use]
     pub fn with_prefix(mut self, prefix: Bytes) -> Self {
-        self.found.retain(|_, one| one.key().starts_with(&prefix));
+        self.entries.retain(|one| one.key.starts_with(&prefix));
         Self { prefix, ..self }
     }
 
     /// Drops the keys after this hash.
     pub fn end_at(&mut self, last: KeyHash) {
-        self.found.retain(|at, _| position(at) <= last);
+        self.entries.retain(|one| one.position <= last);
     }
 
     /// Whether all entries have been returned.
     pub fn is_empty(&self) -> bool {
-        self.found.is_empty()
+        self.entries.is_empty()
     }
 
     /// The cursor up to which entries have been returned.
-    pub fn returned(&self) -> &Bytes {
-        &self.returned
+    pub fn returned(&self) -> Bytes {
+        let last = self.last.as_ref();
+        last.map_or_else(|| self.after.clone(), |key| self.hasher.storage_key(key))
     }
 
     /// The remaining entries, in the order of the scan.
-    pub fn iter(&self) -> impl Iterator<Item = &Found> {
-        let mut rest = self.found.values();
-        std::iter::from_fn(move || match self.order {
-            Order::Ring | Order::Ascending => rest.next(),
-            Order::Descending => rest.next_back(),
-        })
+    pub fn iter(&self) -> impl Iterator<Item = &Scanned> {
+        self.entries.iter()
     }
 
-    /// Drops the keys without a value, which only a session needs.
-    pub fn forget_gone(&mut self) {
-        self.found
-            .retain(|_, found| !matches!(found, Found::Gone(..)));
+    /// Drops the keys that have no value at `now_ms`, which only a session needs.
+    pub fn forget_gone(&mut self, now_ms: u64) {
+        self.apply_time(now_ms, true);
+        self.entries.retain(|one| !one.is_gone(now_ms));
+    }
+
+    /// Marks keys for an individual read if their entries cannot be returned at `now_ms`: a wanted
+    /// value is missing, or a register has expired since its page arrived, which needs a round.
+    pub fn apply_time(&mut self, now_ms: u64, keys_only: bool) {
+        for one in &mut self.entries {
+            one.state.take_if(|state| {
+                matches!(state, Agreed::Register(head, _) if head.is_expired(now_ms))
+                    || !keys_only && state.lacks_value(now_ms)
+            });
+        }
     }
 
     /// Marks keys for an individual read if the scan missed them or may have found an older version
-    /// than the session has seen.
+    /// than the session has seen. That read enforces the session's guarantees.
     pub fn apply_session(&mut self, session: &Session) {
+        let returned = self.returned();
         let last = self.end.as_deref().map_or(KeyHash(u64::MAX), position);
         let token_range = match self.hasher.group(&self.prefix) {
             Some(group) => (group, group),
-            None => (position(&self.returned), last),
+            None => (position(&returned), last),
         };
         for seen in session.seen(self.hasher, token_range) {
             let Some(key) = seen.key.cloned().or_else(|| self.key_of(seen)) else {
@@ -152,39 +112,55 @@ impl Part {
             };
             let at = self.hasher.storage_key(&key);
             let is_after = |cursor: &Bytes| self.order.precedes(cursor, &at);
-            let is_within = is_after(&self.returned) && !self.end.as_ref().is_some_and(is_after);
-            let is_shown = self.found.get(&at).is_some_and(|one| one.shows(seen.known));
-            if is_within && !is_shown && key.starts_with(&self.prefix) {
-                self.found.insert(at, Found::Unread(key));
+            let is_within = is_after(&returned) && !self.end.as_ref().is_some_and(is_after);
+            if !is_within || !key.starts_with(&self.prefix) {
+                continue;
+            }
+            let position = position(&at);
+            let compare = |one: &Scanned| {
+                self.order
+                    .compare((one.position, &one.key), (position, &key))
+            };
+            match self.entries.binary_search_by(compare) {
+                Ok(index) => {
+                    let state = &mut self.entries[index].state;
+                    state.take_if(|state| !state.shows(seen.known));
+                }
+                Err(index) => {
+                    let state = None;
+                    let unread = Scanned {
+                        position,
+                        key,
+                        state,
+                    };
+                    self.entries.insert(index, unread);
+                }
             }
         }
     }
 
     /// The buffered key that has the identity of a session's entry.
     fn key_of(&self, seen: Placed<'_>) -> Option<Bytes> {
-        let first = Bytes::copy_from_slice(&seen.position.0.to_be_bytes());
-        let next = self.found.range(first..);
-        let same = next.take_while(|(at, _)| position(at) == seen.position);
-        let mut keys = same.map(|(_, found)| found.key());
-        keys.find(|key| self.hasher.id(key) == seen.id).cloned()
+        let first = self
+            .entries
+            .partition_point(|one| one.position < seen.position);
+        let next = self.entries.range(first..);
+        let mut same = next.take_while(|one| one.position == seen.position);
+        let found = same.find(|one| self.hasher.id(&one.key) == seen.id);
+        found.map(|one| one.key.clone())
     }
 
     /// Removes the first entry as returned, and records it in `session`. A key that was read
     /// individually is already recorded.
-    pub fn pass(&mut self, session: Option<&mut Session>) {
-        let next = match self.order {
-            Order::Ring | Order::Ascending => self.found.pop_first(),
-            Order::Descending => self.found.pop_last(),
-        };
-        let Some((at, found)) = next else {
-            return;
-        };
-        if let (Some(session), Found::Whole(_) | Found::Gone(..)) = (session, &found) {
-            let id = self.hasher.id_at(position(&at), found.key());
-            session.pass(id, found.version());
-            session.place(id, self.hasher, found.key());
+    pub fn pass(&mut self, session: Option<&mut Session>) -> Option<Scanned> {
+        let next = self.entries.pop_front()?;
+        if let (Some(session), Some(state)) = (session, &next.state) {
+            let id = self.hasher.id_at(next.position, &next.key);
+            session.pass(id, state.known());
+            session.place(id, self.hasher, &next.key);
         }
-        self.returned = at;
+        self.last = Some(next.key.clone());
+        Some(next)
     }
 }
 
@@ -195,7 +171,9 @@ mod tests {
     use annulet_protocol::ballot::Ballot;
     use annulet_protocol::hash::KeyId;
     use annulet_protocol::ids::{Incarnation, OpId};
-    use annulet_protocol::record::{Origin, Record};
+    use annulet_protocol::record::{Kind, Origin, Record, Version};
+    use annulet_protocol::register::{Head, Register};
+    use annulet_protocol::session::Known;
     use annulet_protocol::timestamp::Stamp;
 
     fn id(name: &str) -> KeyId {
@@ -214,17 +192,22 @@ mod tests {
             op,
         };
         let value = live.then(|| Bytes::from_static(b"value"));
-        let key = Bytes::from_static(name.as_bytes());
-        let head = Record::seal(BUCKET, &key, origin, value.clone(), None).head;
-        Scanned { key, head, value }
+        let head = Record::seal(BUCKET, name.as_bytes(), origin, value.clone(), None).head;
+        with_state(name, Some(Agreed::Record(head, value)))
     }
 
-    fn part(done: ScanDone) -> Part {
-        let done = ScanDone {
-            bucket: BUCKET,
-            ..done
-        };
-        Part::new(&view(1), done, WALL_MS, false)
+    fn with_state(name: &'static str, state: Option<Agreed>) -> Scanned {
+        Scanned {
+            position: view(1).hash(BUCKET, name.as_bytes()),
+            key: name.into(),
+            state,
+        }
+    }
+
+    fn part(mut done: ScanDone) -> Part {
+        done.bucket = BUCKET;
+        done.entries.sort_by_key(|one| one.position);
+        Part::new(&view(1), done)
     }
 
     /// A session that has seen `known` for each of these keys.
@@ -246,10 +229,8 @@ mod tests {
 
     /// The keys that need their own read.
     fn unread(part: &Part) -> Vec<&str> {
-        let unread = part.iter().filter_map(|found| match found {
-            Found::Unread(key) => Some(std::str::from_utf8(key).expect("text")),
-            Found::Whole(_) | Found::Gone(..) => None,
-        });
+        let unread = part.iter().filter(|one| one.state.is_none());
+        let unread = unread.map(|one| std::str::from_utf8(&one.key).expect("text"));
         let mut unread: Vec<_> = unread.collect();
         unread.sort_unstable();
         unread
@@ -258,19 +239,54 @@ mod tests {
     #[test]
     fn omitted_value_is_read_unless_the_scan_is_keys_only() {
         for (keys_only, expected) in [(false, &["long"][..]), (true, &[][..])] {
-            let long = Scanned {
-                value: None,
-                ..scanned("long", 1, true)
-            };
-            let done = ScanDone {
-                bucket: BUCKET,
+            let mut long = scanned("long", 1, true);
+            if let Some(Agreed::Record(_, value)) = &mut long.state {
+                *value = None;
+            }
+            let mut part = part(ScanDone {
                 entries: vec![scanned("short", 1, true), long, scanned("gone", 1, false)],
                 ..ScanDone::default()
-            };
-            let part = Part::new(&view(1), done, WALL_MS, keys_only);
+            });
+            part.apply_time(WALL_MS, keys_only);
             assert_eq!(unread(&part), expected);
             assert_eq!(part.iter().count(), 3);
         }
+    }
+
+    fn register(name: &'static str, number: u64, expires_at_ms: Option<u64>) -> Scanned {
+        let head = Head {
+            kind: Kind::Value,
+            version: Ballot::last_of(number),
+            expires_at_ms,
+            ..Register::unwritten(BUCKET, name.as_bytes()).head
+        };
+        with_state(name, Some(Agreed::Register(head, Some(Bytes::new()))))
+    }
+
+    #[test]
+    fn register_that_expires_in_the_buffer_needs_its_own_read() {
+        let mut found = part(ScanDone {
+            entries: vec![register("brief", 1, Some(7)), register("lasting", 1, None)],
+            ..ScanDone::default()
+        });
+        found.apply_time(6, true);
+        assert_eq!(unread(&found), [] as [&str; 0]);
+        found.forget_gone(7);
+        assert_eq!(unread(&found), ["brief"]);
+    }
+
+    #[test]
+    fn registers_are_compared_with_the_session_and_recorded_in_it() {
+        let mut found = part(ScanDone {
+            entries: vec![register("older", 1, None), register("newer", 3, None)],
+            ..ScanDone::default()
+        });
+        let known = |number| Known::Register(Ballot::last_of(number));
+        let mut session = session(&["older", "newer"], &known(2));
+        found.apply_session(&session);
+        assert_eq!(unread(&found), ["older"]);
+        while found.pass(Some(&mut session)).is_some() {}
+        assert_eq!(session.floor(id("newer")), Some(&known(3)));
     }
 
     #[test]
@@ -289,10 +305,9 @@ mod tests {
         found.apply_session(&session(&names, &version(2)));
         assert_eq!(unread(&found), ["gone before", "missing", "older"]);
 
-        // Replicas report no versions for buckets of other modes.
-        let absent = vec!["seen".into(), "unseen".into()];
+        let absent = |name| with_state(name, Some(Agreed::Absent));
         let mut found = part(ScanDone {
-            absent,
+            entries: vec![absent("seen"), absent("unseen")],
             ..ScanDone::default()
         });
         let ballot = Known::Register(Ballot::default());
@@ -318,10 +333,9 @@ mod tests {
     #[test]
     fn session_records_the_scanned_versions() {
         let shown = scanned("shown", 2, true);
-        let seen = Known::Version(shown.head.version);
+        let seen = shown.state.as_ref().and_then(Agreed::known).unwrap();
         let mut found = part(ScanDone {
-            entries: vec![shown],
-            unsettled: vec!["read".into()],
+            entries: vec![shown, with_state("read", None)],
             ..ScanDone::default()
         });
         let mut session = Session::default();
@@ -335,7 +349,7 @@ mod tests {
         );
 
         let mut found = part(ScanDone {
-            absent: vec!["absent".into()],
+            entries: vec![with_state("absent", Some(Agreed::Absent))],
             ..ScanDone::default()
         });
         found.pass(Some(&mut session));

@@ -5,11 +5,12 @@
 //! pace, until one shows it. The scan then reads the key individually, like any other that the
 //! session has seen.
 
-use super::page_keys;
+use super::listing::Listing;
 use crate::attempts::{Plan, ReplicaState, Replicas};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Result};
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use annulet_protocol::features::SHARED_READS;
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
@@ -53,10 +54,15 @@ impl SearchOperation {
 
     fn take(&mut self, node: NodeId, page: Page) {
         let hasher = self.ctx.hasher();
-        for key in page_keys(&page) {
-            let id = hasher.id(key);
+        let Some(page) = Listing::new(node, page, hasher) else {
+            let why = format!("node {node} responded to a scan with a malformed page");
+            let error = Error::new(ErrorKind::Internal, why);
+            return self.replicas.lose(node, error);
+        };
+        for listed in page.keys {
+            let id = hasher.id(&listed.key);
             if self.wanted.remove(&id).is_some() {
-                self.found.push((id, Some(key.clone())));
+                self.found.push((id, Some(listed.key)));
             }
         }
         let purged = self.wanted.extract_if(.., |_, stamp| *stamp <= page.floor);
@@ -88,6 +94,7 @@ impl SearchOperation {
                 value_bytes_max: 0,
                 prefix: Bytes::new(),
                 reverse: false,
+                as_reads: self.ctx.view.feature_level() >= SHARED_READS,
             });
             effects.push(Effect::Send(self.ctx.send(node, attempt, now, page)));
         }

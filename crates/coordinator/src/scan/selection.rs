@@ -5,6 +5,7 @@ use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::group::KeyHasher;
 use annulet_protocol::hash::KeyHash;
 use bytes::Bytes;
+use std::cmp::Ordering;
 
 /// The order of a scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,14 @@ impl Order {
             other < one
         } else {
             one < other
+        }
+    }
+
+    /// Compares two keys with their positions. The one that the scan reaches first is less.
+    pub(super) fn compare(self, one: (KeyHash, &[u8]), other: (KeyHash, &[u8])) -> Ordering {
+        match self {
+            Self::Ring | Self::Ascending => one.cmp(&other),
+            Self::Descending => other.cmp(&one),
         }
     }
 }

@@ -4,10 +4,12 @@
 use super::*;
 use crate::attempts::READ_OVERDUE_MS;
 use crate::testing::*;
+use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::RefusalKind;
-use annulet_protocol::record::{Origin, Version};
+use annulet_protocol::record::{Origin, Record, Version};
+use annulet_protocol::scan::{PageEntry, PageKey};
 use annulet_protocol::session::{Seen, Token};
 use annulet_protocol::timestamp::Stamp;
 
@@ -68,6 +70,7 @@ fn page(mut entries: Vec<PageEntry>, cut: bool) -> Answer {
         entries,
         reached,
         keys: Vec::new(),
+        reads: None,
     })
 }
 
@@ -76,11 +79,23 @@ fn done(rig: &Rig<ScanOperation>) -> ScanDone {
     rig.done.clone().expect("a result").expect("a success")
 }
 
-fn names(entries: &[Scanned]) -> Vec<String> {
+/// The sorted keys that have a state, or else those that need their own read.
+fn names_with(entries: &[Scanned], has_state: bool) -> Vec<String> {
     let name = |entry: &Scanned| String::from_utf8_lossy(&entry.key).into_owned();
-    let mut names: Vec<_> = entries.iter().map(name).collect();
+    let chosen = entries
+        .iter()
+        .filter(|one| one.state.is_some() == has_state);
+    let mut names: Vec<_> = chosen.map(name).collect();
     names.sort();
     names
+}
+
+fn names(entries: &[Scanned]) -> Vec<String> {
+    names_with(entries, true)
+}
+
+fn unsettled(done: &ScanDone) -> Vec<String> {
+    names_with(&done.entries, false)
 }
 
 #[test]
@@ -107,9 +122,21 @@ fn one_replica_sends_values_and_the_others_headers() {
     );
     let done = done(&rig);
     assert_eq!(names(&done.entries), ["a", "b"]);
-    assert!(done.entries.iter().all(|entry| entry.value.is_some()));
-    assert_eq!((done.unsettled.len(), done.cursor), (0, None));
+    let has_value = |one: &Scanned| matches!(one.state, Some(Agreed::Record(_, Some(_))));
+    assert!(done.entries.iter().all(has_value));
+    assert_eq!((unsettled(&done).len(), done.cursor), (0, None));
     assert!(rig.machine.is_finished());
+}
+
+#[test]
+fn pages_of_reads_are_requested_only_at_their_feature_level() {
+    for (level, expected) in [(SHARED_READS - 1, false), (SHARED_READS, true)] {
+        let mut view = View::clone(&view(1));
+        view.tip.features.set_level(level);
+        let rig = scan_of(core_of(Arc::new(view)), Level::One, Bytes::new(), LIMITS);
+        let asked = &rig.sent[0].operation;
+        assert!(matches!(asked, Operation::Scan(scan) if scan.as_reads == expected));
+    }
 }
 
 #[test]
@@ -134,9 +161,7 @@ fn keys_on_which_replicas_differ_need_their_own_read() {
     rig.answer(nodes[1], page(second, false));
     let done = done(&rig);
     assert_eq!(names(&done.entries), ["same"]);
-    let mut unsettled = done.unsettled;
-    unsettled.sort();
-    assert_eq!(unsettled, ["damaged", "older", "only"]);
+    assert_eq!(unsettled(&done), ["damaged", "older", "only"]);
 }
 
 #[test]
@@ -156,8 +181,8 @@ fn a_page_ends_where_the_first_answer_was_cut_off() {
     let done = done(&rig);
     assert_eq!(done.entries.len(), 2);
     assert_eq!(
-        done.unsettled,
-        [] as [Bytes; 0],
+        unsettled(&done),
+        [] as [&str; 0],
         "keys after the cut belong to the next page"
     );
     assert_eq!(done.cursor, Some(key(names_in_order[1])));
@@ -336,7 +361,7 @@ fn joint_scan_prefers_replicas_in_both_sets() {
 }
 
 #[test]
-fn non_lww_keys_need_their_own_read_unless_all_agree_on_absence() {
+fn keys_without_records_need_their_own_read_unless_all_agree_on_absence() {
     for (mode, level, asked) in [
         (Mode::Siblings, Level::Quorum, 2),
         (Mode::Siblings, Level::One, 1),
@@ -374,15 +399,17 @@ fn non_lww_keys_need_their_own_read_unless_all_agree_on_absence() {
             rig.answer(*second, listed(&answer));
         }
         let done = done(&rig);
-        assert_eq!(done.entries, []);
-        let mut unsettled = done.unsettled;
-        unsettled.sort();
         let expected: &[&str] = match asked {
             1 => &["there"],
             _ => &["one", "other", "there"],
         };
-        assert_eq!(unsettled, expected, "{mode} at {level}");
-        assert!(done.absent.contains(&"gone".into()), "{mode} at {level}");
+        assert_eq!(unsettled(&done), expected, "{mode} at {level}");
+        let mut states = done.entries.iter().filter_map(|one| one.state.as_ref());
+        assert!(states.all(|state| *state == Agreed::Absent));
+        assert!(
+            names(&done.entries).contains(&"gone".into()),
+            "{mode} at {level}"
+        );
     }
 }
 
@@ -434,7 +461,11 @@ fn session_scan_widens_until_a_replica_has_the_seen_version() {
             rig.answer(third, page(both, false));
             let done = done(&rig);
             assert_eq!(names(&done.entries), ["other"]);
-            assert_eq!(done.unsettled, ["mine"], "the other replicas lack the key");
+            assert_eq!(
+                unsettled(&done),
+                ["mine"],
+                "the other replicas lack the key"
+            );
         } else {
             rig.answer(third, other());
             let error = rig

@@ -3,6 +3,7 @@
 use super::*;
 use crate::testing::{BUCKET, NOW, WALL_MS, core, view};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
+use annulet_protocol::record::Version;
 use annulet_protocol::siblings::{Actor, Siblings, Write};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -335,10 +336,7 @@ fn failed_settling_is_retried_later_with_other_keys() {
 
 #[test]
 fn scanned_versions_are_recorded_up_to_the_key_limit() {
-    let shown = |stamp| match version(stamp) {
-        Known::Version(version) => Some(version),
-        Known::Register(_) | Known::Siblings(_) => None,
-    };
+    let shown = |stamp| Some(version(stamp));
     let mut session = Session::default();
     session.observe(KeyId(0), version(2), false);
     session.pass(KeyId(0), shown(3));

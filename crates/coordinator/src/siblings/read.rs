@@ -3,16 +3,19 @@
 //! Contexts and values are built from whole records only. A record without the version vector that
 //! came with its dots would claim knowledge that its holder does not have.
 
+use crate::agreement::Agreed;
+use crate::batch::read::FromAgreed;
 use crate::client::{Core, Now, OpContext};
 use crate::read::Reading;
 use crate::read::replies::{Replies, ReplyContext};
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Source};
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::message::{Found, Merge};
-use annulet_protocol::siblings::{Sibling, Siblings};
+use annulet_protocol::siblings::{Sibling, Siblings, merges};
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -39,23 +42,105 @@ pub struct SiblingsDone {
 impl SiblingsDone {
     /// Builds a read's result from a record.
     pub fn of(record: Siblings, ctx: &OpContext, judged_ms: u64, with_values: bool) -> Self {
-        let bucket = ctx.bucket();
+        let done = Self::without_context(record, ctx.bucket().merge, judged_ms, with_values);
+        done.with_context(ctx.bucket().number, &ctx.key)
+    }
+
+    /// Builds the result for a scan, which needs no context.
+    pub fn without_context(
+        record: Siblings,
+        merge: Option<merges::Merge>,
+        judged_ms: u64,
+        with_values: bool,
+    ) -> Self {
         let lives = |one: &&Sibling| !one.write.is_expired(judged_ms);
-        let live = record.iter().any(|one| lives(&one));
+        let live = record.is_live(judged_ms);
         let values: Vec<_> = if with_values {
             record.iter().filter(lives).cloned().collect()
         } else {
             Vec::new()
         };
-        let merged = bucket.merge.filter(|_| values.len() > 1);
+        let merged = merge.filter(|_| values.len() > 1);
         let merged = merged.and_then(|merge| merge.apply(&values).ok().flatten());
         Self {
-            context: record.context().seal(bucket.number, &ctx.key),
+            context: Bytes::new(),
             record,
             values,
             merged,
             live,
         }
+    }
+
+    fn with_context(self, bucket: u32, key: &[u8]) -> Self {
+        let context = self.record.context().seal(bucket, key);
+        Self { context, ..self }
+    }
+}
+
+impl FromAgreed for SiblingsDone {
+    fn from_agreed(
+        agreed: Agreed,
+        core: &mut Core,
+        now: Now,
+        ctx: &OpContext,
+        (_, key): (KeyHash, &Bytes),
+    ) -> Self {
+        let record = match agreed {
+            Agreed::Siblings { record, .. } => record,
+            Agreed::Absent | Agreed::Record(..) | Agreed::Register(..) => Siblings::default(),
+        };
+        let done = Self::without_context(record, ctx.bucket().merge, core.judged_ms(now), true);
+        done.with_context(ctx.bucket().number, key)
+    }
+}
+
+/// The merge of these replies, if none of their replicas needs read repair.
+pub(crate) fn agreed(
+    core: &Core,
+    bucket: u32,
+    key: &[u8],
+    replies: &[(NodeId, Answer)],
+) -> Option<Agreed> {
+    let mut answers = replies.iter().map(|(_, answer)| answer);
+    let is_whole = |answer: &&Answer| matches!(answer, Answer::Siblings(found) if !found.bare);
+    let first = answers.clone().find(is_whole).or(answers.clone().next())?;
+    let (mut record, is_bare) = decode(core, bucket, key, first).ok()?;
+    let agree = answers.all(|answer| {
+        answer == first
+            || decode(core, bucket, key, answer).is_ok_and(|(other, _)| {
+                let agrees = record.agrees(&other);
+                // Replicas that agree may still remember different overwritten operations.
+                if agrees && !record.past().eq(other.past()) {
+                    record.absorb(&other);
+                }
+                agrees || fault!(core, HeadsNotCompared)
+            })
+    });
+    agree.then_some(Agreed::Siblings { record, is_bare })
+}
+
+/// The verified record in a reply, and whether it is without values. An error describes the reply.
+fn decode(
+    core: &Core,
+    bucket: u32,
+    key: &[u8],
+    answer: &Answer,
+) -> Result<(Siblings, bool), String> {
+    match answer {
+        Answer::Absent(_) => Ok((Siblings::default(), false)),
+        Answer::Siblings(Found { record, bare }) => {
+            let record = Siblings::unseal(bucket, key, record);
+            let record = record.map_err(|error| format!("a corrupt record: {error}"))?;
+            let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
+            if !bare && record.iter().any(unsound) && !fault!(core, ChecksumIgnored) {
+                return Err("a corrupt record: a value does not match its checksum".into());
+            }
+            Ok((record, *bare))
+        }
+        other => Err(format!(
+            "an unexpected response to a read: {}",
+            other.name()
+        )),
     }
 }
 
@@ -104,26 +189,8 @@ impl Replies for Records {
         answer: Answer,
     ) -> Result<(), String> {
         let bucket = context.ctx.bucket().number;
-        let key = &context.ctx.key;
-        let (record, bare) = match answer {
-            Answer::Absent(_) => (Siblings::default(), false),
-            Answer::Siblings(Found { record, bare }) => {
-                let corrupt = |why: String| format!("node {node} sent a corrupt record: {why}");
-                let record = Siblings::unseal(bucket, key, &record);
-                let record = record.map_err(|error| corrupt(error.to_string()))?;
-                let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
-                if !bare && record.iter().any(unsound) && !fault!(context.core, ChecksumIgnored) {
-                    return Err(corrupt("a value does not match its checksum".into()));
-                }
-                (record, bare)
-            }
-            other => {
-                return Err(format!(
-                    "node {node} sent an unexpected response to a read: {}",
-                    other.name()
-                ));
-            }
-        };
+        let decoded = decode(context.core, bucket, &context.ctx.key, &answer);
+        let (record, bare) = decoded.map_err(|what| format!("node {node} sent {what}"))?;
         if bare && context.fetched {
             return Err(format!("node {node} omitted the requested values"));
         }
@@ -206,9 +273,7 @@ impl Replies for Records {
     }
 
     fn is_live(&self, core: &Core, now: Now) -> bool {
-        let judged_ms = core.judged_ms(now);
-        let merged = self.merged();
-        merged.iter().any(|one| !one.write.is_expired(judged_ms))
+        self.merged().is_live(core.judged_ms(now))
     }
 
     fn repair(&self, ctx: &OpContext) -> Operation {

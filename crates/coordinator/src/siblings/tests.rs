@@ -1,6 +1,8 @@
 //! Tests of operations on a `siblings` key with replicas 1, 2 and 3, where a record stands in for
 //! each node; see [`testing`](crate::testing).
 
+mod agreement;
+
 use super::delete::SiblingsDelete;
 use super::put::{PutDone, SiblingsPut};
 use super::read::{SiblingsDone, SiblingsRead};

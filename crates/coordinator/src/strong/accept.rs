@@ -88,7 +88,7 @@ impl StrongOperation {
         let (Some(proposal), false) = (&self.proposal, self.completed) else {
             return;
         };
-        if self.is_read() && self.must_settle(core, now, Some(&proposal.register.head)) {
+        if self.is_read() && super::read::must_settle(core, now, Some(&proposal.register.head)) {
             return self.begin_round(core, now, effects);
         }
         let reservation = proposal.reservation(self.ctx.lists_epoch());

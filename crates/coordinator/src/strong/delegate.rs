@@ -41,7 +41,7 @@ impl StrongOperation {
         Settled { head, value }: Settled,
         effects: &mut Effects<StrongDone>,
     ) {
-        if self.must_settle(core, now, head.as_ref()) {
+        if super::read::must_settle(core, now, head.as_ref()) {
             // It has expired by this client's clock, but had not by the replica's.
             self.lost_rounds = self.lost_rounds.saturating_add(1);
             return self.pause(now, 1);

@@ -63,7 +63,8 @@ pub enum Resolved<V = String> {
 }
 
 impl StrongDone {
-    pub(super) fn read(head: Option<Head>, live: bool, value: Option<Bytes>) -> Self {
+    /// The result of a linearizable read.
+    pub fn read(head: Option<Head>, live: bool, value: Option<Bytes>) -> Self {
         Self {
             head,
             value,

@@ -206,7 +206,7 @@ impl StrongOperation {
             // This replica's reply counts towards the quorum.
             return self.evaluate_read(core, now, effects);
         }
-        if !stale && self.must_settle(core, now, head.as_ref()) {
+        if !stale && must_settle(core, now, head.as_ref()) {
             return self.begin_round(core, now, effects);
         }
         self.cancel_reads(effects);
@@ -225,13 +225,6 @@ impl StrongOperation {
         };
         self.complete(Ok(done), effects);
         self.phase = Phase::Over;
-    }
-
-    /// Whether the value has expired, possibly during a fetch or a round. The expiry must be
-    /// committed before the key is reported as absent.
-    pub(super) fn must_settle(&self, core: &Core, now: Now, head: Option<&Head>) -> bool {
-        let now_ms = core.clock.reached_ms(now);
-        !fault!(core, ExpiryUnsettled) && head.is_some_and(|head| head.is_expired(now_ms))
     }
 
     /// The value size limit for the next request. Only one replica sends a large value. None does
@@ -258,4 +251,11 @@ impl StrongOperation {
         };
         self.ctx.read_bytes_max.is_some_and(exceeds)
     }
+}
+
+/// Whether the value has expired, possibly during a fetch or a round. The expiry must be committed
+/// before the key is reported as absent.
+pub(super) fn must_settle(core: &Core, now: Now, head: Option<&Head>) -> bool {
+    let now_ms = core.clock.reached_ms(now);
+    !fault!(core, ExpiryUnsettled) && head.is_some_and(|head| head.is_expired(now_ms))
 }

@@ -1,6 +1,7 @@
 //! Tests of strong operations, using bucket `b` of the views in `testing` in mode `strong`.
 
 mod backoff;
+mod batches;
 mod bucket_move;
 mod increment;
 mod large_values;

@@ -15,6 +15,12 @@ pub struct Votes {
 }
 
 impl Votes {
+    /// Votes with room for this many replies.
+    pub fn with_capacity(replies: usize) -> Self {
+        let list = Vec::with_capacity(replies);
+        Self { list }
+    }
+
     /// Records a replica's reply, replacing its earlier one.
     pub fn record(&mut self, node: NodeId, promise: Promise) {
         self.forget(node);
@@ -125,6 +131,19 @@ impl Votes {
         let newest = shown.filter(|shown| shown.ballot == highest);
         newest.filter_map(|shown| shown.next).max()
     }
+}
+
+/// Whether a reply matches its checksums, and has the log if that is needed.
+pub(super) fn is_sound(promise: &Promise, bucket: u32, key: &[u8], needs_log: bool) -> bool {
+    promise.accepted.as_ref().is_none_or(|shown| {
+        let value = shown.value.as_ref();
+        let register = match shown.register() {
+            Some(register) => register.verify(bucket, key).is_ok(),
+            None => !needs_log && shown.head.verify(bucket, key).is_ok(),
+        };
+        let value = value.is_none_or(|v| shown.head.verify_value(bucket, key, v).is_ok());
+        register && value && shown.ballot <= promise.promised
+    })
 }
 
 fn accepted(promise: &Promise) -> Ballot {

@@ -96,6 +96,13 @@ pub struct Promise {
     pub accepted: Option<Shown>,
 }
 
+impl Promise {
+    /// The accepted value, if the reply has it.
+    pub fn value(&self) -> Option<&Bytes> {
+        self.accepted.as_ref()?.value.as_ref()
+    }
+}
+
 /// A register that a replica has accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {

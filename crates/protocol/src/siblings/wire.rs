@@ -250,6 +250,11 @@ impl Siblings {
         self.seal_values(bucket, key, &Values::All)
     }
 
+    /// Like [`Siblings::seal`], without any value.
+    pub fn seal_bare(&self, bucket: u32, key: &[u8]) -> Bytes {
+        self.seal_values(bucket, key, &Values::None)
+    }
+
     /// Like [`Siblings::seal`], without the value of `op`, which the recipient already has.
     pub fn seal_without(&self, bucket: u32, key: &[u8], op: &OpId) -> Bytes {
         self.seal_values(bucket, key, &Values::AllBut(op))

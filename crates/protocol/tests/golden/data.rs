@@ -78,6 +78,7 @@ fn scan(after: &'static str) -> Operation {
         value_bytes_max: 4_096,
         prefix: "".into(),
         reverse: false,
+        as_reads: false,
     })
 }
 
@@ -91,6 +92,7 @@ fn page(record: Record, reached: Option<&'static str>) -> Page {
         }],
         reached: reached.map(Bytes::from),
         keys: Vec::new(),
+        reads: None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Pinned encodings of batch reads, batch writes and their replies.
 
 use super::hex;
+use annulet_protocol::ballot::Ballot;
 use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::codec::{DecodeError, decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
@@ -9,6 +10,8 @@ use annulet_protocol::message::{
     Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request, Written,
 };
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
+use annulet_protocol::register::{self, message::Promise, message::Shown};
+use annulet_protocol::siblings::message::Found;
 use annulet_protocol::timestamp::Stamp;
 
 fn request(keys: &[&str], times: usize) -> Request {
@@ -17,6 +20,7 @@ fn request(keys: &[&str], times: usize) -> Request {
         keys: Keys::new(keys.iter().map(|key| key.as_bytes())).unwrap(),
         head_only: true,
         value_bytes_max: Some(9),
+        registers: false,
     };
     Request {
         cluster: ClusterId([0xc1; 16]),
@@ -174,4 +178,54 @@ fn batch_write_reply_encoding_is_stable() {
         &HEAD[..64]
     );
     assert_eq!(hex(&encode(&Answer::WrittenMany(written))), golden);
+}
+
+#[test]
+fn answers_of_siblings_and_strong_buckets_have_a_stable_encoding() {
+    let ballot = |number| Ballot {
+        number,
+        proposer: Incarnation([0xaa; 16]),
+    };
+    let head = register::Head {
+        kind: Kind::Value,
+        version: ballot(3),
+        op: heads().0.op,
+        expires_at_ms: Some(9),
+        length: 1,
+        checksum: 5,
+        log_checksum: 6,
+        seal: 7,
+    };
+    let accepted = Some(Shown {
+        ballot: ballot(2),
+        next: Some(ballot(8)),
+        head,
+        log: None,
+        value: Some("v".into()),
+    });
+    let promise = |accepted| {
+        let promised = ballot(1);
+        Answer::Promise(Box::new(Promise { promised, accepted }))
+    };
+    let siblings = |bare| {
+        let record = "r".into();
+        Answer::Siblings(Found { record, bare })
+    };
+    let answers = [
+        siblings(false),
+        siblings(true),
+        promise(None),
+        promise(accepted),
+    ];
+    let [one, two, three, eight] = [1, 2, 3, 8].map(|n| format!("{n:016x}{}", "aa".repeat(16)));
+    assert_eq!(
+        hex(&FoundMany::new(&answers).answers),
+        format!(
+            "100000000172110000000172\
+             80{one}\
+             9b{one}{two}{three}bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb00000000000000030000000000000004\
+             000000010000000000000005000000000000000600000007\
+             {eight}00000000000000090000000176"
+        )
+    );
 }

@@ -1,21 +1,23 @@
 //! Paged scans of a token range or a group.
 
 use super::{
-    KeyLocation, ReadAnswers, Replica, RequestContext, decode_stored, fetch_value, refusal,
+    KeyLocation, ReadAnswers, Replica, RequestContext, answer_read, is_corruption, refusal,
     siblings, strong,
 };
-use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Direction, Family, Slice, Span, Store, StoreError};
+use annulet_protocol::batch::{FoundMany, Keys};
 use annulet_protocol::bucket::{Durability, Mode};
-use annulet_protocol::hash::{parse_storage_key, storage_key};
+use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
-use annulet_protocol::message::{Refusal, RefusalKind};
-use annulet_protocol::scan::{Page, PageEntry, Scan};
+use annulet_protocol::message::{Answer, Read, Refusal, RefusalKind};
+use annulet_protocol::record::Record;
+use annulet_protocol::register::message::Promise;
+use annulet_protocol::scan::{Page, PageEntry, PageReads, Scan};
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
 /// Maximum entries examined per page, listed or not, to bound its latency.
-const EXAMINED_MAX: usize = 4_096;
+const EXAMINED_MAX: u64 = 4_096;
 /// Entries read from the store at a time.
 const STEP: usize = 256;
 
@@ -32,8 +34,8 @@ impl Replica {
     /// Reads one page of a range that lies within one of this node's partitions.
     ///
     /// # Errors
-    /// If this node does not serve the range. An unreadable record fails the whole page, because
-    /// the client would take an omitted record to be absent.
+    /// If this node does not serve the range. An unreadable record that cannot be listed with a
+    /// refusal fails the whole page, because the client would take an omitted record to be absent.
     pub(super) fn page(
         &self,
         store: &impl Store,
@@ -50,28 +52,15 @@ impl Replica {
             return Err(Refusal::new(RefusalKind::NotReplica, why));
         }
         let place = self.stand(context, KeyLocation::new(bucket, scan.from))?;
-        let floor = self.readable(place)?.range_state.floor();
-        let mut reading = Reading::new(scan, bucket.mode);
-        reading.read(store, &mut read.corrupt).map_err(refusal)?;
-        let page = Page {
-            floor,
-            ..reading.page
-        };
-        let live = page
-            .entries
-            .iter()
-            .filter(|one| one.head.is_live(context.now_ms));
-        let present = page.keys.iter().filter(|key| key.absent.is_none());
-        counts.returned += (live.count() + present.count()) as u64;
-        counts.examined += reading.examined as u64;
+        let mut reading = Reading::new(scan, self.readable(place)?, context.now_ms);
+        reading.read(store, &mut read.corrupt)?;
+        counts.returned += reading.counts.returned;
+        counts.examined += reading.counts.examined;
         let synced = bucket.durability == Durability::Group || bucket.mode == Mode::Strong;
         if synced && !fault!(self, AckBeforeSync) && !fault!(self, ReadsPassTheGate) {
-            let keys = page.entries.iter().map(|entry| &entry.key);
-            let keys = keys.chain(page.keys.iter().map(|key| &key.key));
-            read.touched
-                .extend(keys.map(|key| context.view.hash(scan.bucket, key)));
+            read.touched.append(&mut reading.positions);
         }
-        Ok(page)
+        Ok(reading.finish())
     }
 }
 
@@ -83,45 +72,61 @@ fn is_token_range(view: &View, scan: &Scan) -> bool {
 /// A page under construction.
 struct Reading<'a> {
     scan: &'a Scan,
-    mode: Mode,
+    place: KeyLocation<'a>,
+    now_ms: u64,
     page: Page,
+    /// The contents of the page's `reads`.
+    keys: Vec<Bytes>,
+    answers: Vec<Answer>,
+    /// The position of each listed key.
+    positions: Vec<KeyHash>,
     bytes: usize,
-    examined: usize,
+    counts: ScanCounts,
 }
 
 impl<'a> Reading<'a> {
-    fn new(scan: &'a Scan, mode: Mode) -> Self {
+    fn new(scan: &'a Scan, place: KeyLocation<'a>, now_ms: u64) -> Self {
         Self {
             scan,
-            mode,
-            page: Page::default(),
+            place,
+            now_ms,
+            page: Page {
+                floor: place.range_state.floor(),
+                ..Page::default()
+            },
+            keys: Vec::new(),
+            answers: Vec::new(),
+            positions: Vec::new(),
             bytes: 0,
-            examined: 0,
+            counts: ScanCounts::default(),
         }
     }
 
-    fn read(&mut self, store: &impl Store, corrupt: &mut Vec<Bytes>) -> Result<(), StoreError> {
+    fn read(&mut self, store: &impl Store, corrupt: &mut Vec<Bytes>) -> Result<(), Refusal> {
         let mut after = self.scan.after.clone();
         loop {
-            let Slice { entries, cut } = store.range(Family::Records, &self.span(&after))?;
+            let slice = store.range(Family::Records, &self.span(&after));
+            let Slice { entries, cut } = slice.map_err(refusal)?;
             for (key, entry) in entries {
                 if self.is_full() {
                     self.page.reached = Some(after);
                     return Ok(());
                 }
-                self.examined += 1;
-                after = key.clone();
-                if let Err(error) = self.take(store, key, entry) {
-                    if let StoreError::Corrupt(_) | StoreError::Unreadable(_) = error {
-                        corrupt.push(after);
-                    }
-                    return Err(error);
-                }
+                self.counts.examined += 1;
+                self.take(store, &key, entry, corrupt)?;
+                after = key;
             }
             if !cut {
                 return Ok(());
             }
         }
+    }
+
+    fn finish(self) -> Page {
+        let keys = Keys::new(self.keys.iter().map(|key| &key[..]));
+        let found = FoundMany::new(&self.answers);
+        let reads = keys.map(|keys| Box::new(PageReads { keys, found }));
+        Page { reads, ..self.page }
     }
 
     /// The records to read next. At a single position, those with the prefix are adjacent.
@@ -155,56 +160,117 @@ impl<'a> Reading<'a> {
         } = self.scan;
         let entries_max = (*entries_max).clamp(1, PAGE_ENTRIES_MAX) as usize;
         let bytes_max = (*bytes_max).min(PAGE_BYTES_MAX) as usize;
-        let count = self.page.entries.len() + self.page.keys.len();
-        self.examined >= EXAMINED_MAX
+        let count = self.positions.len();
+        self.counts.examined >= EXAMINED_MAX
             || count >= entries_max
             || count > 0 && self.bytes >= bytes_max
     }
 
-    fn take(&mut self, store: &impl Store, key: Bytes, entry: Bytes) -> Result<(), StoreError> {
-        let Some((_, _, name)) = parse_storage_key(&key) else {
-            return Err(StoreError::Corrupt("invalid storage key".into()));
+    fn take(
+        &mut self,
+        store: &impl Store,
+        key: &Bytes,
+        entry: Bytes,
+        corrupt: &mut Vec<Bytes>,
+    ) -> Result<(), Refusal> {
+        let Some((position, _, name)) = parse_storage_key(key) else {
+            corrupt.push(key.clone());
+            return Err(refusal(StoreError::Corrupt("invalid storage key".into())));
         };
         if !name.starts_with(&self.scan.prefix) {
             return Ok(());
         }
-        let name = key.slice(key.len() - name.len()..);
-        let listed = match self.mode {
-            Mode::Lww => return self.take_record(store, key, name, entry),
-            Mode::Siblings => Some(siblings::page_key(name, entry)?),
-            Mode::Strong => strong::page_key(name, &key, entry)?,
+        let name = key.slice_ref(name);
+        if !self.scan.as_reads && self.place.bucket.mode != Mode::Lww {
+            let listed = self.take_key(position, name, key, entry);
+            return listed
+                .map_err(refusal)
+                .inspect_err(|_| corrupt.push(key.clone()));
+        }
+        let read = Read {
+            head_only: self.scan.value_bytes_max == 0,
+            value_bytes_max: Some(self.scan.value_bytes_max),
+            ..Read::new(self.scan.bucket, name)
         };
-        self.bytes += listed.as_ref().map_or(0, |listed| listed.key.len());
-        self.page.keys.extend(listed);
+        let answered = self.answer(store, &read, key, entry);
+        let (answer, is_live) = answered.unwrap_or_else(|e| (Answer::Refused(refusal(e)), false));
+        let is_corrupt = is_corruption(&answer);
+        if is_corrupt {
+            corrupt.push(key.clone());
+        }
+        self.counts.returned += u64::from(is_live);
+        match answer {
+            Answer::Refused(why) if !(is_corrupt && self.scan.as_reads) => return Err(why),
+            Answer::Absent(_) => {}
+            Answer::Promise(promise) if *promise == Promise::default() => {}
+            answer => self.list(position, read.key, answer),
+        }
         Ok(())
     }
 
-    fn take_record(
-        &mut self,
+    /// The answer to a read of one entry, and whether it has a live value.
+    fn answer(
+        &self,
         store: &impl Store,
-        key: Bytes,
+        read: &Read,
+        key: &Bytes,
+        entry: Bytes,
+    ) -> Result<(Answer, bool), StoreError> {
+        let (floor, now_ms, entry) = (self.page.floor, self.now_ms, Some(entry));
+        Ok(match self.place.bucket.mode {
+            Mode::Lww => {
+                let answer = answer_read(store, read, self.place, key, Ok(entry));
+                let is_live = answer.head().is_some_and(|head| head.is_live(now_ms));
+                (answer, is_live)
+            }
+            Mode::Siblings => {
+                let (record, bare) = siblings::read_record(store, read, floor, key, entry, None)?;
+                let is_live = record.is_live(now_ms);
+                (siblings::answer_read(read, &record, bare), is_live)
+            }
+            Mode::Strong => {
+                let most = read.value_bytes_max;
+                let promise = strong::show(store, most, false, floor, key, Ok(entry))?;
+                let accepted = promise.accepted.as_ref();
+                let is_live = accepted.is_some_and(|shown| shown.head.is_live(now_ms));
+                (Answer::Promise(Box::new(promise)), is_live)
+            }
+        })
+    }
+
+    fn list(&mut self, position: KeyHash, key: Bytes, answer: Answer) {
+        self.positions.push(position);
+        self.bytes += key.len() + answer.value_bytes();
+        let (head, value) = match answer {
+            Answer::Found(Record { head, value }) if !self.scan.as_reads => (head, Some(value)),
+            Answer::FoundHead(head) if !self.scan.as_reads => (head, None),
+            answer => {
+                self.keys.push(key);
+                return self.answers.push(answer);
+            }
+        };
+        self.page.entries.push(PageEntry { key, head, value });
+    }
+
+    /// Lists a `siblings` or `strong` key without its record.
+    fn take_key(
+        &mut self,
+        position: KeyHash,
         name: Bytes,
+        key: &Bytes,
         entry: Bytes,
     ) -> Result<(), StoreError> {
-        let bucket = self.scan.bucket;
-        let Some(stored) = decode_stored(Ok(Some(entry)), bucket, &name)? else {
-            return Ok(());
-        };
-        let wanted = stored.value != StoredValue::Gone
-            && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
-            && self.scan.value_bytes_max > 0;
-        let (head, value) = if wanted {
-            match fetch_value(store, bucket, &name, &key, stored)? {
-                Some(record) => record,
-                None => return Ok(()),
-            }
+        let listed = if self.place.bucket.mode == Mode::Strong {
+            strong::page_key(name, key, entry)?
         } else {
-            let Stored { head, .. } = stored;
-            (head, None)
+            Some(siblings::page_key(name, entry)?)
         };
-        self.bytes += name.len() + value.as_ref().map_or(0, Bytes::len);
-        let key = name;
-        self.page.entries.push(PageEntry { key, head, value });
+        if let Some(listed) = listed {
+            self.positions.push(position);
+            self.bytes += listed.key.len();
+            self.counts.returned += u64::from(listed.absent.is_none());
+            self.page.keys.push(listed);
+        }
         Ok(())
     }
 }

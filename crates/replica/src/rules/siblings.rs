@@ -598,46 +598,50 @@ pub(crate) fn load(
     })
 }
 
-/// Answers a read from the stored entry, merged with the key's hint if one is given.
-pub(super) fn answer_read(
+/// The record that a read returns, and whether it is without its values. It is merged with the
+/// key's hint if one is given.
+pub(super) fn read_record(
     store: &impl Store,
     read: &Read,
     floor: Stamp,
     storage_key: &Bytes,
-    entry: Result<Option<Bytes>, StoreError>,
+    entry: Option<Bytes>,
     hint: Option<StoredHint>,
-) -> Answer {
-    let answered = entry.and_then(|entry| {
-        let is_too_long = |bytes: u64| read.value_bytes_max.is_some_and(|most| bytes > most.into());
-        let may_be_bare = read.head_only || read.value_bytes_max.is_some();
-        if let (Some(entry), true) = (&entry, may_be_bare && hint.is_none()) {
-            let mut stored = layout::decode(entry.clone()).map_err(StoreError::Corrupt)?;
-            let separate = stored.separate;
-            if read.head_only || separate.is_some_and(|values| is_too_long(values.value_bytes)) {
-                stored.record.raise(floor);
-                return Ok((stored.record.bare(), true));
-            }
-        }
-        // An absent key is a record with the floor as its base, which covers what was purged.
-        let mut record = load_again(store, storage_key, entry)?;
-        record.raise(floor);
-        if let Some(HintRecord::Siblings { record: hint, .. }) = hint.map(|hint| hint.record) {
-            record = record.merge(&hint);
-        }
-        let bare = read.head_only || is_too_long(record.value_bytes() as u64);
-        Ok((if bare { record.bare() } else { record }, bare))
-    });
-    match answered {
-        Err(error) => Answer::Refused(refusal(error)),
-        Ok((record, _)) if record == Siblings::default() => Answer::Absent(Default::default()),
-        Ok((record, bare)) => Answer::Siblings(Found {
-            record: record.seal(read.bucket, &read.key),
-            bare,
-        }),
+) -> Result<(Siblings, bool), StoreError> {
+    let is_too_long = |bytes: u64| read.value_bytes_max.is_some_and(|most| bytes > most.into());
+    let stored = entry.clone().map(layout::decode).transpose();
+    let stored = stored.map_err(StoreError::Corrupt)?;
+    let separate = stored.as_ref().and_then(|stored| stored.separate);
+    let omits_values = hint.is_none()
+        && (read.head_only || separate.is_some_and(|values| is_too_long(values.value_bytes)));
+    let mut record = if separate.is_some() && !omits_values {
+        load_again(store, storage_key, entry)?
+    } else {
+        stored.map(|stored| stored.record).unwrap_or_default()
+    };
+    // An absent key is a record with the floor as its base, which covers what was purged.
+    record.raise(floor);
+    if let Some(HintRecord::Siblings { record: hint, .. }) = hint.map(|hint| hint.record) {
+        record = record.merge(&hint);
     }
+    let bare = omits_values || read.head_only || is_too_long(record.value_bytes() as u64);
+    Ok((record, bare))
 }
 
-/// The key as a scan page lists it.
+/// The answer with a [record that was read](read_record).
+pub(super) fn answer_read(read: &Read, record: &Siblings, bare: bool) -> Answer {
+    if *record == Siblings::default() {
+        return Answer::Absent(Default::default());
+    }
+    let record = if bare {
+        record.seal_bare(read.bucket, &read.key)
+    } else {
+        record.seal(read.bucket, &read.key)
+    };
+    Answer::Siblings(Found { record, bare })
+}
+
+/// The key as a page without [reads](annulet_protocol::scan::Page::reads) lists it.
 pub(super) fn page_key(key: Bytes, entry: Bytes) -> Result<PageKey, StoreError> {
     let record = layout::decode(entry).map_err(StoreError::Corrupt)?.record;
     let absent = (record.iter().len() == 0).then(|| record.fingerprint());

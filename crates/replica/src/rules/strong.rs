@@ -65,15 +65,11 @@ impl Replica {
         }
         let entries = store.read(Family::Records, &keys);
         for (((at, asked, floor), key), entry) in found.into_iter().zip(keys).zip(entries) {
-            let answer = show(
-                store,
-                asked.value_bytes_max,
-                asked.with_log,
-                floor,
-                key.clone(),
-                entry,
-            );
-            read.answers[at] = answer.unwrap_or_else(|error| Answer::Refused(refusal(error)));
+            let most = asked.value_bytes_max;
+            read.answers[at] = match show(store, most, asked.with_log, floor, &key, entry) {
+                Ok(promise) => Answer::Promise(Box::new(promise)),
+                Err(error) => Answer::Refused(refusal(error)),
+            };
             if is_corruption(&read.answers[at]) {
                 read.corrupt.push(key);
             }
@@ -413,8 +409,9 @@ pub(super) fn decode_register(
     Ok(stored)
 }
 
-/// The key as a scan page lists it, or `None` if nothing was accepted. While a higher promise is
-/// outstanding, a tombstone may lack a quorum, so the key is not reported as absent.
+/// The key as a page without [reads](annulet_protocol::scan::Page::reads) lists it, or `None` if
+/// nothing was accepted. While a higher promise is outstanding, a tombstone may lack a quorum, so
+/// the key is not reported as absent.
 pub(super) fn page_key(
     key: Bytes,
     storage_key: &[u8],
@@ -470,10 +467,8 @@ fn shown(
 pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool {
     let keys = std::slice::from_ref(storage_key);
     let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
-    let read = show(store, None, false, Stamp(0), storage_key.clone(), entry);
-    let (Ok(Answer::Promise(promise)), Some((_, bucket, key))) =
-        (read, parse_storage_key(storage_key))
-    else {
+    let read = show(store, None, false, Stamp(0), storage_key, entry);
+    let (Ok(promise), Some((_, bucket, key))) = (read, parse_storage_key(storage_key)) else {
         return false;
     };
     promise.accepted.is_none_or(|shown| {
@@ -484,18 +479,18 @@ pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool
 
 /// Answers a read. If the register was replaced between reading its entry and its separately stored
 /// value, both reads are repeated.
-fn show(
+pub(super) fn show(
     store: &impl Store,
     value_bytes_max: Option<u32>,
     with_log: bool,
     floor: Stamp,
-    storage_key: Bytes,
+    storage_key: &Bytes,
     mut entry: Result<Option<Bytes>, StoreError>,
-) -> Result<Answer, StoreError> {
+) -> Result<Promise, StoreError> {
     let most = value_bytes_max.map(u64::from);
     let mut rereads = Rereads::default();
     loop {
-        let stored = unless_dead(decode_register(entry, &storage_key)?, floor);
+        let stored = unless_dead(decode_register(entry, storage_key)?, floor);
         let promised = stored.promised();
         let accepted = stored.accepted();
         let mut promise = Promise {
@@ -506,17 +501,17 @@ fn show(
         let Some(shown) = promise.accepted.as_mut().filter(|shown| {
             separate && most.is_none_or(|most| u64::from(shown.head.length) <= most)
         }) else {
-            return Ok(Answer::Promise(Box::new(promise)));
+            return Ok(promise);
         };
-        let value = store.read_value(&storage_key, shown.head.length.into())?;
+        let value = store.read_value(storage_key, shown.head.length.into())?;
         let why = match value.map(|v| register::decode_value(v, &shown.head)) {
             Some(Ok(value)) => {
                 shown.value = Some(value);
-                return Ok(Answer::Promise(Box::new(promise)));
+                return Ok(promise);
             }
             Some(Err(why)) => why,
             None => "the value of a stored register is missing".into(),
         };
-        entry = rereads.next(store, &storage_key, why);
+        entry = rereads.next(store, storage_key, why);
     }
 }

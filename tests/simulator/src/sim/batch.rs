@@ -1,21 +1,24 @@
 //! Gets and writes that run in a batch, as multi-calls and the bindings' automatic batches do.
 //!
 //! The workload's operation is one member of the batch, and is checked like any other operation.
-//! The other members are its *companions*. Companion gets only cause requests, repairs and failures
-//! beside it. Companion writes are operations of their own to the oracle, so later reads must see
-//! the acknowledged ones. Now and then a companion is cancelled.
+//! The other members are its *companions*. Companion gets only cause requests, repairs, rounds and
+//! failures beside it. Companion writes are operations of their own to the oracle, so later reads
+//! must see the acknowledged ones. Now and then a companion is cancelled.
 
-use super::client::Machine;
+use super::client::Running;
+use super::histories::{Asked, OpKind};
 use super::levels::{Needs, PerRegion, Side};
+use super::machine::Machine;
 use super::oracle::KeyId;
+use super::sessions::Floor;
 use super::workload::{AppCall, value_of};
 use super::world::{World, key_bytes};
-use annulet_coordinator::batch::read::BatchRead;
+use annulet_coordinator::batch::read::{BatchRead, BatchedRead, can_share_reads};
 use annulet_coordinator::batch::write::BatchWrite;
 use annulet_coordinator::batch::{Callback, Parts};
 use annulet_coordinator::client::{Call, Core, Now, OpContext};
-use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
-use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::lww::write::WriteOperation;
+use annulet_coordinator::strong::StrongOperation;
 use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Error, Outcome, Response};
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
@@ -31,8 +34,7 @@ use std::sync::mpsc::{Receiver, channel};
 /// Most members of a batch.
 const MEMBERS_MAX: usize = 6;
 
-pub(crate) type BatchedGet = Batched<BatchRead, ReadDone>;
-pub(crate) type BatchedWrite = Batched<BatchWrite, WriteDone>;
+type BatchedGet<R> = Batched<BatchRead<R>, <R as Coordinator>::Done>;
 
 /// A batch that completes with the result of the workload's operation.
 #[derive(Debug)]
@@ -62,13 +64,52 @@ struct Companion {
 }
 
 impl World {
-    /// The errand's get as a member of a batch. `alone` is the context that it would have alone.
-    pub(crate) fn make_batched_get(
+    /// Whether this get runs in a batch. As in the client, those of a session do not.
+    pub(crate) fn batches_get(&self, start: &OpContext, floor: &Floor) -> bool {
+        self.options.batches
+            && floor.known.is_none()
+            && can_share_reads(&start.view, start.bucket())
+    }
+
+    /// A strong get as a member of a batch. Each companion is in the history of its key, because it
+    /// may run a round.
+    pub(crate) fn batch_strong_get(
+        &mut self,
+        client: usize,
+        op: u64,
+        alone: &OpContext,
+        running: &mut Running,
+    ) -> Result<(), Error> {
+        let (batch, keys) =
+            self.make_batched_get::<StrongOperation>(client, &running.app_call, alone)?;
+        let bucket = running.app_call.bucket.number;
+        let process = (client as u64) << 32 | u64::from(self.clients[client].life);
+        for (index, key) in keys.into_iter().enumerate() {
+            let mut number = op;
+            if index != batch.own {
+                number = self.next_number();
+                let (expires, what) = (self.expires(bucket), OpKind::Read { stale: false });
+                let asked =
+                    Asked::new((bucket, key), expires, alone.op, what, process, self.now_us);
+                self.histories.begin(number, asked);
+            }
+            running.scanned.push((number, key));
+        }
+        running.machine = Machine::BatchedStrong(batch);
+        Ok(())
+    }
+
+    /// The errand's get as a member of a batch, and the batch's keys. `alone` is the context that
+    /// it would have alone.
+    pub(crate) fn make_batched_get<R: BatchedRead<Done: Send + 'static>>(
         &mut self,
         client: usize,
         app_call: &AppCall,
         alone: &OpContext,
-    ) -> Result<Machine, Error> {
+    ) -> Result<(BatchedGet<R>, Vec<usize>), Error> {
+        // A get that would be rejected on its own is also rejected in a batch.
+        R::get(alone.clone())?;
+        self.coverage.hit("batched get", R::MODE.as_str());
         let (count, own, to_cancel) = self.draw_members();
         let key = |index| {
             if index == own {
@@ -77,7 +118,7 @@ impl World {
                 self.rng.random_range(0..self.scenario.keys)
             }
         };
-        let keys = (0..count).map(key).map(key_bytes).collect();
+        let keys: Vec<_> = (0..count).map(key).collect();
         let now = self.client_now(client);
         let forgets = self.rng.random_bool(0.5);
         let core = &mut self.clients[client].core;
@@ -91,9 +132,13 @@ impl World {
             app_call.timeout_ms,
         )?;
         let batch = Batched::new(own, to_cancel, |callback| {
-            BatchRead::new(start, keys, callback)
+            BatchRead::new(
+                start,
+                keys.iter().copied().map(key_bytes).collect(),
+                callback,
+            )
         });
-        Ok(Machine::BatchedGet(batch))
+        Ok((batch, keys))
     }
 
     /// The errand's write, at this level, as a member of a batch.

@@ -1,27 +1,16 @@
 //! A simulated client: a core, its running operations, and its outstanding requests.
 
 use super::Fault;
-use super::batch::{BatchedGet, BatchedWrite};
 use super::deaths::Sent;
+use super::machine::{Machine, Step, with};
 use super::scenario::Micros;
 use super::sessions::Floor;
 use super::workload::AppCall;
 use super::world::{Event, World};
-use annulet_coordinator::Error;
 #[cfg(feature = "faults")]
 use annulet_coordinator::client::Fault as ClientFault;
 use annulet_coordinator::client::{Core, Home, Now};
-use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
-use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
-use annulet_coordinator::read::{ReadDone, ReadOperation};
-use annulet_coordinator::scan::search::{SearchDone, SearchOperation};
-use annulet_coordinator::scan::{ScanDone, ScanOperation};
-use annulet_coordinator::siblings::delete::{DeleteDone, SiblingsDelete};
-use annulet_coordinator::siblings::put::{PutDone, SiblingsPut};
-use annulet_coordinator::siblings::read::{SiblingsDone, SiblingsRead};
-use annulet_coordinator::strong::{StrongDone, StrongOperation};
-use annulet_coordinator::time::check::TimeCheck;
-use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Outgoing, Response};
+use annulet_coordinator::{Attempt, Coordinator, Outgoing, Response};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Source};
@@ -94,7 +83,7 @@ pub(crate) struct Running {
     pub(crate) floor: Floor,
     /// The operation's consistency level.
     pub(crate) level: Option<Level>,
-    /// For a scan: the keys that it may return, each with its number in the oracle.
+    /// The keys of a scan or of a batch of strong reads, each with its number in the oracles.
     pub(crate) scanned: Vec<(u64, usize)>,
     /// Whether the session made it ask more replicas than its level requires.
     pub(crate) widened: bool,
@@ -109,45 +98,6 @@ pub(crate) struct Running {
     pub(crate) wake_ms: Option<u64>,
 }
 
-/// A coordinator of any kind.
-#[derive(Debug)]
-pub(crate) enum Machine {
-    Get(ReadOperation),
-    BatchedGet(BatchedGet),
-    BatchedWrite(BatchedWrite),
-    Exists(ReadOperation),
-    Write(WriteOperation),
-    Touch(TouchOperation),
-    Scan(ScanOperation),
-    Search(SearchOperation),
-    GetSiblings(SiblingsRead),
-    ExistsSiblings(SiblingsRead),
-    PutSiblings(SiblingsPut),
-    DeleteSiblings(SiblingsDelete),
-    DeleteUnder(WriteOperation),
-    Strong(StrongOperation),
-    Time(TimeCheck),
-}
-
-/// An effect of any kind of coordinator.
-#[derive(Debug)]
-pub(crate) enum Step {
-    Send(Outgoing),
-    Cancel(NodeId, Attempt),
-    NeedView(u64),
-    Read(Result<ReadDone, Error>),
-    Written(Result<WriteDone, Error>),
-    Touched(Result<TouchDone, Error>),
-    Scanned(Result<ScanDone, Error>),
-    Searched(Result<SearchDone, Error>),
-    SiblingsRead(Result<SiblingsDone, Error>),
-    SiblingsPut(Result<PutDone, Error>),
-    SiblingsDeleted(Result<DeleteDone, Error>),
-    SiblingsDeletedUnder(Result<WriteDone, Error>),
-    Strong(Result<StrongDone, Error>),
-    TimeChecked,
-}
-
 /// The event that triggered a coordinator's step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -155,119 +105,6 @@ pub(crate) enum Cause {
     Response,
     View,
     Timer,
-}
-
-fn steps<T>(mut effects: Effects<T>, done: fn(Result<T, Error>) -> Step) -> Vec<Step> {
-    let step = |effect| match effect {
-        Effect::Send(send) => Step::Send(send),
-        Effect::Cancel(node, attempt) => Step::Cancel(node, attempt),
-        Effect::NeedView(epoch) => Step::NeedView(epoch),
-        Effect::Complete(result) => done(result),
-    };
-    // Drained in place: `into_iter` would move the inline storage for four effects.
-    effects.drain(..).map(step).collect()
-}
-
-/// Calls a coordinator of any kind.
-macro_rules! with {
-    ($machine:expr, $it:ident => $call:expr) => {
-        match $machine {
-            Machine::Get($it) | Machine::Exists($it) => steps($call, Step::Read),
-            Machine::BatchedGet($it) => steps($call, Step::Read),
-            Machine::BatchedWrite($it) => steps($call, Step::Written),
-            Machine::Write($it) => steps($call, Step::Written),
-            Machine::Touch($it) => steps($call, Step::Touched),
-            Machine::Scan($it) => steps($call, Step::Scanned),
-            Machine::Search($it) => steps($call, Step::Searched),
-            Machine::GetSiblings($it) | Machine::ExistsSiblings($it) => {
-                steps($call, Step::SiblingsRead)
-            }
-            Machine::PutSiblings($it) => steps($call, Step::SiblingsPut),
-            Machine::DeleteSiblings($it) => steps($call, Step::SiblingsDeleted),
-            Machine::DeleteUnder($it) => steps($call, Step::SiblingsDeletedUnder),
-            Machine::Strong($it) => steps($call, Step::Strong),
-            Machine::Time($it) => steps($call, |_| Step::TimeChecked),
-        }
-    };
-}
-
-impl Machine {
-    pub(crate) fn is_batch(&self) -> bool {
-        matches!(self, Self::BatchedGet(_) | Self::BatchedWrite(_))
-    }
-
-    pub(crate) fn next_wake_ms(&self) -> Option<u64> {
-        match self {
-            Self::Get(it) | Self::Exists(it) => it.next_wake_ms(),
-            Self::BatchedGet(it) => it.next_wake_ms(),
-            Self::BatchedWrite(it) => it.next_wake_ms(),
-            Self::Write(it) => it.next_wake_ms(),
-            Self::Touch(it) => it.next_wake_ms(),
-            Self::Scan(it) => it.next_wake_ms(),
-            Self::Search(it) => it.next_wake_ms(),
-            Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.next_wake_ms(),
-            Self::PutSiblings(it) => it.next_wake_ms(),
-            Self::DeleteSiblings(it) => it.next_wake_ms(),
-            Self::DeleteUnder(it) => it.next_wake_ms(),
-            Self::Strong(it) => it.next_wake_ms(),
-            Self::Time(it) => it.next_wake_ms(),
-        }
-    }
-
-    pub(crate) fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        match self {
-            Self::Get(it) | Self::Exists(it) => it.awaits(node, attempt),
-            Self::BatchedGet(it) => it.awaits(node, attempt),
-            Self::BatchedWrite(it) => it.awaits(node, attempt),
-            Self::Write(it) => it.awaits(node, attempt),
-            Self::Touch(it) => it.awaits(node, attempt),
-            Self::Scan(it) => it.awaits(node, attempt),
-            Self::Search(it) => it.awaits(node, attempt),
-            Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.awaits(node, attempt),
-            Self::PutSiblings(it) => it.awaits(node, attempt),
-            Self::DeleteSiblings(it) => it.awaits(node, attempt),
-            Self::DeleteUnder(it) => it.awaits(node, attempt),
-            Self::Strong(it) => it.awaits(node, attempt),
-            Self::Time(it) => it.awaits(node, attempt),
-        }
-    }
-
-    pub(crate) fn is_finished(&self) -> bool {
-        match self {
-            Self::Get(it) | Self::Exists(it) => it.is_finished(),
-            Self::BatchedGet(it) => it.is_finished(),
-            Self::BatchedWrite(it) => it.is_finished(),
-            Self::Write(it) => it.is_finished(),
-            Self::Touch(it) => it.is_finished(),
-            Self::Scan(it) => it.is_finished(),
-            Self::Search(it) => it.is_finished(),
-            Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.is_finished(),
-            Self::PutSiblings(it) => it.is_finished(),
-            Self::DeleteSiblings(it) => it.is_finished(),
-            Self::DeleteUnder(it) => it.is_finished(),
-            Self::Strong(it) => it.is_finished(),
-            Self::Time(it) => it.is_finished(),
-        }
-    }
-
-    /// Returns the outstanding requests. Nodes still answer them, but the answers are ignored.
-    pub(crate) fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        match self {
-            Self::Get(it) | Self::Exists(it) => it.cancel(),
-            Self::BatchedGet(it) => it.cancel(),
-            Self::BatchedWrite(it) => it.cancel(),
-            Self::Write(it) => it.cancel(),
-            Self::Touch(it) => it.cancel(),
-            Self::Scan(it) => it.cancel(),
-            Self::Search(it) => it.cancel(),
-            Self::GetSiblings(it) | Self::ExistsSiblings(it) => it.cancel(),
-            Self::PutSiblings(it) => it.cancel(),
-            Self::DeleteSiblings(it) => it.cancel(),
-            Self::DeleteUnder(it) => it.cancel(),
-            Self::Strong(it) => it.cancel(),
-            Self::Time(it) => it.cancel(),
-        }
-    }
 }
 
 impl Running {
@@ -473,8 +310,18 @@ impl World {
                 running.answered.insert(from.0);
             }
         }
+        #[cfg(feature = "faults")]
+        let fault = match (self.options.fault, &running.machine) {
+            (Fault::Batches(fault), it) if it.is_batched_read() => core.fault.replace(fault),
+            (Fault::Pages(fault), Machine::Scan(_)) => core.fault.replace(fault),
+            _ => core.fault,
+        };
         let steps =
             with!(&mut running.machine, it => it.handle_response(core, now, from, epoch, response));
+        #[cfg(feature = "faults")]
+        {
+            core.fault = fault;
+        }
         self.carry_out(client, op, Cause::Response, steps);
     }
 
@@ -637,6 +484,10 @@ impl World {
         if matches!(running.machine, Machine::Strong(_)) {
             return self.record_round(op, send);
         }
+        if matches!(running.machine, Machine::BatchedStrong(_)) {
+            let member = running.scanned.get(usize::from(send.attempt.part)).copied();
+            return member.map_or((), |(number, _)| self.record_round(number, send));
+        }
         let path = path_of(running, send, cause);
         if let Operation::Write(write) = &send.operation
             && let Machine::Write(_) = running.machine
@@ -695,7 +546,9 @@ fn restart_name(machine: &Machine) -> &'static str {
     match machine {
         Machine::Write(_) => "write_restarted",
         Machine::Get(_) | Machine::Exists(_) => "read_restarted",
-        Machine::BatchedGet(_) => "batched_get_restarted",
+        Machine::BatchedGet(_) | Machine::BatchedSiblings(_) | Machine::BatchedStrong(_) => {
+            "batched_get_restarted"
+        }
         Machine::BatchedWrite(_) => "batched_write_restarted",
         Machine::Touch(_) => "touch_restarted",
         Machine::Scan(_) | Machine::Search(_) => "scan_restarted",
@@ -730,9 +583,7 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
         Operation::ReadMany(_) if completed => Some("batched_get_check"),
         Operation::ReadMany(_) => Some("batched_get"),
         Operation::Read(_) if matches!(running.machine, Machine::Write(_)) => Some("put_lookup"),
-        Operation::Read(_) if matches!(running.machine, Machine::BatchedGet(_)) => {
-            Some("unbatched_read")
-        }
+        Operation::Read(_) if running.machine.is_batched_read() => Some("unbatched_read"),
         Operation::Read(_) if completed => Some("background_check"),
         Operation::Read(read) if read.hinted => Some("asked_fallback"),
         Operation::Read(read) if exists && !read.head_only => Some("fetch_for_exists"),

@@ -49,6 +49,7 @@ const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
             "write_outside_bundle",
         ],
     ),
+    ("batched get", &["lww", "siblings", "strong"]),
 ];
 
 /// Required events in a run over all seeds.
@@ -303,6 +304,8 @@ const REQUIRED: &[(&str, &[&str])] = &[
             "scan_unsettled",
             "scan_without_siblings",
             "scan_without_register",
+            "scan_with_siblings",
+            "scan_with_register",
             "siblings_read_restarted",
             "put_restarted",
             "round_restarted",

@@ -1,7 +1,8 @@
 //! Coverage of client crashes: the step that each operation had reached. Messages that were already
 //! sent take effect, but no client finishes the operation.
 
-use super::client::{Machine, Running};
+use super::client::Running;
+use super::machine::Machine;
 use super::world::World;
 use annulet_coordinator::{Outgoing, Response};
 use annulet_protocol::ballot::Ballot;

@@ -1,7 +1,7 @@
 //! Which quorums overlap, and which nodes must not answer a read alone. The arithmetic is
 //! reimplemented here, so that a mistake in the client core is detected.
 
-use super::client::Step;
+use super::machine::Step;
 use super::world::{World, key_bytes};
 use annulet_protocol::level::Level;
 use annulet_protocol::siblings::Siblings;

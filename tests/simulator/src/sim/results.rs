@@ -1,7 +1,7 @@
 //! Checks of the results that operations return to the application.
 
-use super::client::Machine;
 use super::levels::PerRegion;
+use super::machine::Machine;
 use super::oracle::KeyId;
 use super::workload::AppCall;
 use super::world::{World, key_bytes};

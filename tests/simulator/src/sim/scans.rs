@@ -3,30 +3,35 @@
 //! In a grouped bucket, most scans are of the group, in either direction and from any key.
 //!
 //! Some scans run in a session, as in the real client: the entries returned from a page are at
-//! least as new as the session's state, and update it. Outside `lww` buckets, an absent key only
+//! least as new as the session's state, and update it. A key that is absent without a version only
 //! makes the session ask more replicas later, which is not checked here.
 
-use super::causal::Shown;
-use super::client::{Machine, Running};
+use super::causal::{CheckResult, Shown};
+use super::client::Running;
 use super::histories::{Asked, OpKind};
 use super::levels::Needs;
+use super::machine::Machine;
+use super::oracle::KeyId;
+use super::sessions::{Floor, News};
 use super::strong::Ask;
 use super::workload::{Action, AppCall};
 use super::world::{Event, GROUP_PREFIX, World, key_bytes};
 use annulet_coordinator::Error;
+use annulet_coordinator::agreement::Agreed;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::read::ReadDone;
-use annulet_coordinator::scan::part::{Found, Part};
+use annulet_coordinator::scan::part::Part;
 use annulet_coordinator::scan::search::SearchDone;
-use annulet_coordinator::scan::{Order, PageLimits, ScanDone, ScanOperation, Selection};
+use annulet_coordinator::scan::{Order, PageLimits, ScanDone, ScanOperation, Scanned, Selection};
+use annulet_coordinator::strong::StrongDone;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::level::Level;
+use annulet_protocol::siblings::{PAST_MAX, Siblings};
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use rand::RngExt;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The page that a scan asks for.
@@ -67,11 +72,11 @@ fn scan(start: OpContext, page: PageAsk) -> Result<ScanOperation, Error> {
     ScanOperation::new(start, Bytes::new(), &selection, limits)
 }
 
-fn key_of(found: &Found) -> &Bytes {
-    match found {
-        Found::Whole(scanned) => &scanned.key,
-        Found::Gone(key, _) | Found::Unread(key) => key,
-    }
+/// The state that a page shows for a key, or `None` if the key needs its own read.
+fn state_of<'a>(mut entries: impl Iterator<Item = &'a Scanned>, key: usize) -> Option<&'a Agreed> {
+    let name = key_bytes(key);
+    let listed = entries.find(|one| one.key == name);
+    listed.map_or(Some(&Agreed::Absent), |one| one.state.as_ref())
 }
 
 impl World {
@@ -264,21 +269,17 @@ impl World {
             reached.extend(covered.then_some(key));
             let since = self.lists_epoch(client, (bucket, key));
             self.oracle.used_lists(number, since);
-            let name = match app_call.bucket.mode {
+            let name = match state_of(done.entries.iter(), key) {
                 _ if !covered => "scan_cut",
-                _ if done.unsettled.contains(&bytes) => "scan_unsettled",
-                Mode::Lww => {
-                    self.scan_shows(client, number, &bytes, &done);
+                None => "scan_unsettled",
+                Some(state) if app_call.bucket.mode == Mode::Lww => {
+                    self.scan_shows_record(client, number, state);
                     continue;
                 }
-                Mode::Siblings => {
-                    self.scan_shows_no_siblings(number, (bucket, key));
-                    "scan_without_siblings"
+                Some(state) if app_call.bucket.mode == Mode::Strong => {
+                    self.scan_shows_register(client, number, bucket, state)
                 }
-                Mode::Strong => {
-                    self.histories.is_absent(number, self.now_us);
-                    "scan_without_register"
-                }
+                Some(state) => self.scan_shows_siblings(client, number, (bucket, key), state),
             };
             self.coverage.hit("path", name);
             self.forget_scanned(number);
@@ -300,8 +301,9 @@ impl World {
         let now = self.client_now(client);
         let heeds = self.uses_session(client);
         let core = &self.clients[client].core;
-        let mut part = Part::new(core.view(), done, core.judged_ms(now), false);
-        let unread = |found: &&Found| matches!(found, Found::Unread(_));
+        let mut part = Part::new(core.view(), done);
+        part.apply_time(core.judged_ms(now), false);
+        let unread = |one: &&Scanned| one.state.is_none();
         let before = part.iter().filter(unread).count();
         if heeds {
             part.apply_session(&self.steps.entry(client).or_default().memory);
@@ -311,25 +313,24 @@ impl World {
             self.coverage.hit("scan", "behind_session");
         }
         for key in keys.iter().copied() {
-            let name = key_bytes(key);
-            let found = part.iter().find(|found| *key_of(found) == name);
-            self.return_entry(client, op, app_call, key, found);
+            let is_listed = part.iter().any(|one| one.key == key_bytes(key));
+            match state_of(part.iter(), key) {
+                None => self.read_scanned(client, app_call, key),
+                Some(state) => self.return_entry(client, op, app_call, key, (state, is_listed)),
+            }
         }
         let steps = self.steps.entry(client).or_default();
-        while !part.is_empty() {
-            part.pass(Some(&mut steps.memory));
-        }
+        while part.pass(Some(&mut steps.memory)).is_some() {}
     }
 
-    /// Checks that a returned entry is at least as new as the session's state. A key that needs a
-    /// separate read is read through the session.
+    /// Checks that a returned entry is at least as new as the session's state.
     fn return_entry(
         &mut self,
         client: usize,
         op: u64,
         app_call: &AppCall,
         key: usize,
-        found: Option<&Found>,
+        (state, is_listed): (&Agreed, bool),
     ) {
         let id = (app_call.bucket.number, key);
         let hash = self.clients[client]
@@ -340,28 +341,52 @@ impl World {
         if floor.known.is_some() {
             self.coverage.hit("scan", "known_key");
         }
-        let version = match found {
-            Some(Found::Unread(_)) => return self.read_scanned(client, app_call, key),
-            Some(Found::Whole(scanned)) => Some(scanned.head.version),
-            Some(Found::Gone(_, version)) => *version,
-            None => None,
-        };
-        let until_ms = self.true_ms() + self.oracle.expiry_margin_ms();
-        let causal = &self.oracle.causal;
-        let is_over = |put| causal.may_be_gone(put, until_ms);
-        let nothing = BTreeSet::new();
         let purged = self.oracle.floor(id.0);
-        let checked = match app_call.bucket.mode {
-            Mode::Lww => floor.check(op, version, purged),
-            Mode::Siblings => floor.check_siblings(op, &nothing, &nothing, is_over),
-            // The replicas agree that the key has no value, and do not report the version.
-            Mode::Strong if found.is_some() => Ok(()),
-            Mode::Strong => floor.check_register(op, Ballot::last_of(purged.0), false),
+        let steps = self.steps.entry(client).or_default();
+        let checked = match (state, app_call.bucket.mode) {
+            (Agreed::Record(head, _), _) => {
+                steps.saw(id, head.version);
+                floor.check(op, Some(head.version), purged)
+            }
+            (Agreed::Register(head, _), _) => {
+                steps.saw_register(id, head.version, false);
+                floor.check_register(op, head.version, false)
+            }
+            (Agreed::Absent, Mode::Lww) => floor.check(op, None, purged),
+            // Below the feature level of shared reads, replicas do not report the version.
+            (Agreed::Absent, Mode::Strong) if is_listed => Ok(()),
+            (Agreed::Absent, Mode::Strong) => {
+                floor.check_register(op, Ballot::last_of(purged.0), false)
+            }
+            (Agreed::Siblings { .. }, _) | (Agreed::Absent, Mode::Siblings) => {
+                self.return_siblings(client, op, id, floor, state)
+            }
         };
         self.check(checked);
-        if let Some(version) = version {
-            self.steps.entry(client).or_default().saw(id, version);
+    }
+
+    fn return_siblings(
+        &mut self,
+        client: usize,
+        op: u64,
+        key: KeyId,
+        floor: Floor,
+        state: &Agreed,
+    ) -> CheckResult {
+        let values = self.sibling_values(client, state);
+        let shown = self.shown(state, &values);
+        let causal = &self.oracle.causal;
+        let live = causal.numbers(&shown.all);
+        let returned = causal.numbers(shown.live.iter().copied());
+        let returned = causal.without_returned(&returned, shown.forgets);
+        let is_over = |put| causal.may_be_gone(put, shown.at_ms + shown.margin_ms);
+        floor.check_siblings(op, &live, &returned, is_over)?;
+        if matches!(state, Agreed::Siblings { .. }) {
+            let known = floor.live;
+            let steps = self.steps.entry(client).or_default();
+            steps.saw_siblings(key, News::Read { known, live });
         }
+        Ok(())
     }
 
     /// Reads separately a key that a scan has found.
@@ -384,18 +409,21 @@ impl World {
         self.schedule(0, Event::Follow { client, app_call });
     }
 
-    fn scan_shows(&mut self, client: usize, number: u64, key: &[u8], done: &ScanDone) {
-        let shown = done.entries.iter().find(|entry| entry.key == key);
-        let head = shown.map(|entry| entry.head);
+    fn reached_ms(&self, client: usize) -> u64 {
         let now = self.client_now(client);
-        let reached_ms = self.clients[client].core.clock.reached_ms(now);
-        let live = head.is_some_and(|head| head.is_live(reached_ms));
-        let value = shown.and_then(|entry| entry.value.clone());
+        self.clients[client].core.clock.reached_ms(now)
+    }
+
+    fn scan_shows_record(&mut self, client: usize, number: u64, state: &Agreed) {
+        let (head, value) = match state {
+            Agreed::Record(head, value) => (Some(*head), value.clone()),
+            _ => (None, None),
+        };
+        let live = state.is_live(self.reached_ms(client));
         let without = value.is_none();
-        let value = value.filter(|_| live);
         let read = ReadDone {
             head,
-            value,
+            value: value.filter(|_| live),
             live,
             length: None,
         };
@@ -403,17 +431,73 @@ impl World {
         self.oracle.read(number, &read, without, at_ms);
     }
 
-    fn scan_shows_no_siblings(&mut self, number: u64, key: (u32, usize)) {
-        let shown = Shown {
-            all: Vec::new(),
-            live: Vec::new(),
-            at_ms: self.true_ms(),
-            margin_ms: self.oracle.expiry_margin_ms(),
-            forgets: false,
+    fn scan_shows_register(
+        &mut self,
+        client: usize,
+        number: u64,
+        bucket: u32,
+        state: &Agreed,
+    ) -> &'static str {
+        let Agreed::Register(head, value) = state else {
+            self.histories.is_absent(number, self.now_us);
+            return "scan_without_register";
         };
+        let live = state.is_live(self.reached_ms(client));
+        let done = StrongDone::read(Some(*head), live, value.clone().filter(|_| live));
+        let checked = self.histories.read(number, &done, self.read_time(bucket));
+        self.check(checked);
+        "scan_with_register"
+    }
+
+    fn scan_shows_siblings(
+        &mut self,
+        client: usize,
+        number: u64,
+        key: KeyId,
+        state: &Agreed,
+    ) -> &'static str {
+        let values = self.sibling_values(client, state);
+        let shown = self.shown(state, &values);
         let replicas = self.oracle.replica_count(key);
         let checked = self.oracle.causal.read(number, &shown, replicas);
         self.check(checked);
+        if values.is_empty() {
+            "scan_without_siblings"
+        } else {
+            "scan_with_siblings"
+        }
+    }
+
+    /// The values that a page returns, or would return if it had not left them out.
+    fn sibling_values(&self, client: usize, state: &Agreed) -> Vec<Bytes> {
+        let Agreed::Siblings { record, is_bare } = state else {
+            return Vec::new();
+        };
+        let now_ms = self.reached_ms(client);
+        let live = record.iter().filter(|one| !one.write.is_expired(now_ms));
+        if *is_bare {
+            live.map(|one| self.oracle.causal.value(&one.write))
+                .collect()
+        } else {
+            live.map(|one| one.write.value.clone()).collect()
+        }
+    }
+
+    fn shown<'a>(&self, state: &Agreed, values: &'a [Bytes]) -> Shown<'a> {
+        let record = match state {
+            Agreed::Siblings { record, .. } => record,
+            _ => &Siblings::default(),
+        };
+        let all = record
+            .iter()
+            .map(|one| self.oracle.causal.value(&one.write));
+        Shown {
+            all: all.collect(),
+            live: values.iter().collect(),
+            at_ms: self.true_ms(),
+            margin_ms: self.oracle.expiry_margin_ms(),
+            forgets: record.past().len() >= PAST_MAX,
+        }
     }
 
     /// Drops a scan's pending read of a key from all oracles.

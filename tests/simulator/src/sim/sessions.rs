@@ -65,6 +65,32 @@ impl Steps {
         let seen = self.versions.entry(key).or_insert(version);
         *seen = version.max(*seen);
     }
+
+    pub(crate) fn saw_siblings(&mut self, key: KeyId, news: News) {
+        let before = self.live.entry(key).or_default();
+        let gone = self.gone.entry(key).or_default();
+        match news {
+            News::Read { known, live } => {
+                let missing: Vec<_> = known.difference(&live).collect();
+                gone.extend(missing);
+                before.extend(live);
+                before.retain(|put| !gone.contains(put));
+            }
+            News::Written { stands, seen } => {
+                gone.extend(seen.intersection(before));
+                before.retain(|put| !seen.contains(put));
+                before.extend(stands);
+            }
+        }
+    }
+
+    pub(crate) fn saw_register(&mut self, key: KeyId, version: Ballot, stale: bool) {
+        let seen = self.registers.entry(key).or_default();
+        seen.shown = version.max(seen.shown);
+        if !stale {
+            seen.agreed = version.max(seen.agreed);
+        }
+    }
 }
 
 impl World {
@@ -125,21 +151,7 @@ impl World {
         let known = Known::Siblings(record.bare());
         if self.session_notes(client, key, known, level) {
             let steps = self.steps.entry(client).or_default();
-            let before = steps.live.entry(key).or_default();
-            let gone = steps.gone.entry(key).or_default();
-            match news {
-                News::Read { known, live } => {
-                    let missing: Vec<_> = known.difference(&live).collect();
-                    gone.extend(missing);
-                    before.extend(live);
-                    before.retain(|put| !gone.contains(put));
-                }
-                News::Written { stands, seen } => {
-                    gone.extend(seen.intersection(before));
-                    before.retain(|put| !seen.contains(put));
-                    before.extend(stands);
-                }
-            }
+            steps.saw_siblings(key, news);
         }
     }
 
@@ -155,11 +167,7 @@ impl World {
         let level = if stale { Level::One } else { Level::Quorum };
         if self.session_notes(client, key, Known::Register(version), level) {
             let steps = self.steps.entry(client).or_default();
-            let seen = steps.registers.entry(key).or_default();
-            seen.shown = version.max(seen.shown);
-            if !stale {
-                seen.agreed = version.max(seen.agreed);
-            }
+            steps.saw_register(key, version, stale);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Client operations on `siblings` buckets, and the checks of their results.
 
 use super::causal::{CheckResult, Shown};
-use super::client::Machine;
 use super::corruption::held_siblings;
+use super::machine::Machine;
 use super::sessions::{Floor, News};
 use super::workload::{Action, AppCall, value_of};
 use super::world::World;

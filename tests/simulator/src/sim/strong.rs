@@ -1,8 +1,9 @@
 //! Client operations on `strong` buckets, and the checks of their results.
 
 use super::Fault;
-use super::client::{Machine, Running};
+use super::client::Running;
 use super::histories::{Asked, OpKind, ReadTime};
+use super::machine::Machine;
 use super::oracle::KeyId;
 use super::server::State;
 use super::views::learned;
@@ -76,6 +77,10 @@ impl Ask {
             Self::Read { .. } | Self::Look { .. } => Side::Read,
             _ => Side::Write,
         }
+    }
+
+    fn is_get(&self) -> bool {
+        matches!(self, Self::Read { head_only, stale } if !head_only && !stale)
     }
 
     fn life(&self) -> Option<u32> {
@@ -283,6 +288,7 @@ impl World {
         let deadline_us = self.at_mono(client, start.deadline_ms);
         let key = (app_call.bucket.number, app_call.key);
         let floor = self.session_floor(client, key, start.key_id);
+        let batched = (ask.is_get() && self.batches_get(&start, &floor)).then(|| start.clone());
         let mut machine = self.strong_machine(ask, start, task)?;
         if matches!(ask, Ask::Look { .. } | Ask::Commit { .. }) {
             machine = machine.in_update();
@@ -295,6 +301,9 @@ impl World {
         self.histories.begin(op, asked);
         let mut running = Running::new(Machine::Strong(machine), app_call, deadline_us);
         running.floor = floor;
+        if let Some(alone) = batched {
+            self.batch_strong_get(client, op, &alone, &mut running)?;
+        }
         Ok(running)
     }
 
@@ -372,12 +381,7 @@ impl World {
         let Action::Strong(ask) = app_call.action.clone() else {
             return;
         };
-        let context = ReadTime {
-            now_us: self.now_us,
-            at_ms: self.true_ms(),
-            margin_ms: self.oracle.expiry_margin_ms(),
-            floor: self.oracle.floor(app_call.bucket.number),
-        };
+        let context = self.read_time(app_call.bucket.number);
         match result {
             Ok(done) => {
                 self.record_done(op, &ask, &done);
@@ -400,6 +404,15 @@ impl World {
                 self.follow_up(client, &app_call, ask, &done);
             }
             Err(error) => self.strong_failed((client, op), app_call, ask, &error),
+        }
+    }
+
+    pub(crate) fn read_time(&self, bucket: u32) -> ReadTime {
+        ReadTime {
+            now_us: self.now_us,
+            at_ms: self.true_ms(),
+            margin_ms: self.oracle.expiry_margin_ms(),
+            floor: self.oracle.floor(bucket),
         }
     }
 

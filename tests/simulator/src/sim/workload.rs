@@ -1,7 +1,8 @@
 //! The clients' workload.
 
-use super::client::{Machine, Running};
+use super::client::Running;
 use super::levels::{Needs, Side};
+use super::machine::Machine;
 use super::scans::PageAsk;
 use super::sessions::Floor;
 use super::strong::{Ask, is_strong};
@@ -278,16 +279,19 @@ impl World {
         if let Action::Scan(page) = app_call.action {
             return self.make_scan(client, start, page);
         }
-        if app_call.bucket.mode == Mode::Siblings {
+        let is_siblings = app_call.bucket.mode == Mode::Siblings;
+        if matches!(app_call.action, Action::Get) && self.batches_get(&start, floor) {
+            return Ok(if is_siblings {
+                Machine::BatchedSiblings(self.make_batched_get(client, app_call, &start)?.0)
+            } else {
+                Machine::BatchedGet(self.make_batched_get(client, app_call, &start)?.0)
+            });
+        }
+        if is_siblings {
             return self.make_of_siblings(client, floor, app_call, start, op);
         }
         // As in the client, the calls of a session are not batched.
         let is_batched = self.options.batches && floor.known.is_none();
-        if is_batched && matches!(app_call.action, Action::Get) {
-            // A get that would be rejected on its own is also rejected in a batch.
-            ReadOperation::new(start.clone(), false)?;
-            return self.make_batched_get(client, app_call, &start);
-        }
         let read = |start, head_only| {
             let read = ReadOperation::new(start, head_only)?;
             Ok(match &floor.known {

@@ -18,7 +18,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn locking_seeds_keep_every_promise() {
-    SEEDS.run_with_pins(&[38, 91, 13, 17, 27, 44, 93]);
+    SEEDS.run_with_pins(&[38, 91, 13, 17, 27, 44, 93, 15]);
 }
 
 /// A renewal has less time than the wait for a silent node's queue. On the slower machines, rivals

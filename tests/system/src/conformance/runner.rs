@@ -416,7 +416,7 @@ impl Runner<'_> {
         let mut cursor = Item::None;
         for seen in 0..pages {
             let next = wait(scan.next_page(seen))?;
-            let page = next.page.unwrap_or_default();
+            let page = std::sync::Arc::unwrap_or_clone(next.page.unwrap_or_default());
             found.extend(page.entries);
             cursor = page.cursor.map_or(Item::None, Item::Text);
             if next.is_last {

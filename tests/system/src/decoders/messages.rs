@@ -115,6 +115,13 @@ pub(super) fn reply(bytes: &[u8]) -> bool {
     true
 }
 
+fn found_bytes(found: &FoundMany) -> usize {
+    for answers in (0..8).filter_map(|count| found.clone().read(count)) {
+        assert_eq!(FoundMany::new(&answers), *found);
+    }
+    found.answers.len() + found.refusals.len()
+}
+
 fn answer_bytes(answer: &Answer) -> usize {
     match answer {
         Answer::Found(record) => {
@@ -129,11 +136,9 @@ fn answer_bytes(answer: &Answer) -> usize {
             check_head(1, b"key", &found.head);
             0
         }
-        Answer::FoundMany(found) => {
-            for answers in (0..8).filter_map(|count| found.clone().read(count)) {
-                assert_eq!(FoundMany::new(&answers), *found);
-            }
-            found.answers.len() + found.refusals.len()
+        Answer::FoundMany(found) => found_bytes(found),
+        Answer::Page(page) if let Some(reads) = &page.reads => {
+            reads.keys.size() + found_bytes(&reads.found)
         }
         Answer::WrittenMany(written) => {
             for answers in (0..8).filter_map(|count| written.clone().read(count)) {

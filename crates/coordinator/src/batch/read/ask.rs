@@ -1,6 +1,6 @@
 //! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
-use super::{BatchRead, KEYS_MAX, State, shared_attempt};
+use super::{BatchRead, BatchedRead, KEYS_MAX, State, shared_attempt};
 use crate::attempts::{Plan, Waits};
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
@@ -8,10 +8,11 @@ use crate::policy::admission::{ALONE_BYTES, Class};
 use crate::read::DIGEST_BYTES;
 use crate::{Effect, Effects, Outgoing};
 use annulet_protocol::batch::{Keys, ReadMany};
+use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Operation;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
-use annulet_ring::quorum::Side;
+use annulet_ring::quorum::{Quorum, Side};
 use foldhash::HashMap;
 
 /// For longer values only the header is returned, and the key is read separately.
@@ -26,6 +27,7 @@ pub(super) struct Route {
     pub(super) order: Nodes,
     /// Those that are asked first: as many as the level needs.
     asked: Nodes,
+    pub(super) quorum: Quorum,
 }
 
 impl Route {
@@ -94,7 +96,7 @@ impl Question {
 /// epoch, which must not delay other keys.
 type Unsent = HashMap<(NodeId, Purpose, bool), usize>;
 
-impl BatchRead {
+impl<R: BatchedRead> BatchRead<R> {
     /// Validates a key. An error becomes the key's result.
     pub(super) fn validate_key(&mut self, index: usize, effects: &mut Effects<()>) -> bool {
         let checked = check_key(&self.keys[index].key);
@@ -181,7 +183,7 @@ impl BatchRead {
             if !matches!(key.state, State::Checked(_)) {
                 continue;
             }
-            let Route { order, asked } = &self.routes[key.route];
+            let Route { order, asked, .. } = &self.routes[key.route];
             let others = order.iter().copied().filter(|node| !asked.contains(node));
             for node in others.collect::<Nodes>() {
                 self.add(core, now, node, Purpose::Check, (*index, 0), &mut unsent);
@@ -224,7 +226,7 @@ impl BatchRead {
         replicas: &ReplicaSet,
         unsent: &mut Unsent,
     ) -> Result<usize> {
-        let quorum = self.ctx.quorum(Side::Read, replicas)?;
+        let quorum = self.ctx.read_quorum(replicas)?;
         core.admit(now, &self.ctx, Class::Read, &quorum, replicas.all())?;
         let (mut order, mut asked): (Nodes, _) = (replicas.all().collect(), Nodes::new());
         core.rank(Side::Read, &self.ctx.op, &quorum, &mut order, now);
@@ -236,7 +238,11 @@ impl BatchRead {
         if let Some(node) = core.take_probe(replicas.all(), |node| asked.contains(&node), now) {
             self.add(core, now, node, Purpose::Probe, (index, 0), unsent);
         }
-        self.routes.push(Route { order, asked });
+        self.routes.push(Route {
+            order,
+            asked,
+            quorum,
+        });
         Ok(self.routes.len() - 1)
     }
 
@@ -287,11 +293,13 @@ impl BatchRead {
                 Purpose::Digests => Some(DIGEST_BYTES),
                 Purpose::Check | Purpose::Probe => None,
             };
+            let registers = R::MODE == Mode::Strong;
             let operation = Operation::ReadMany(ReadMany {
                 bucket: self.ctx.bucket().number,
                 keys,
                 head_only: value_bytes_max.is_none(),
-                value_bytes_max,
+                value_bytes_max: value_bytes_max.or(registers.then_some(0)),
+                registers,
             });
             effects.push(Effect::Send(Outgoing {
                 epoch: question.epoch,

@@ -6,6 +6,7 @@ use crate::batch::collected::Collected;
 use crate::client::Call;
 use crate::error::ErrorKind;
 use crate::policy::admission::Class;
+use crate::read::{ReadDone, ReadOperation};
 use crate::testing::*;
 use crate::{Outgoing, SendFailure};
 use annulet_protocol::batch::{FoundMany, unfold};
@@ -13,13 +14,13 @@ use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{Absent, Operation, Read, RefusalKind};
 use annulet_protocol::placement::Joint;
-use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::record::{Head, Origin, Record};
 use annulet_protocol::timestamp::Stamp;
 use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-type Reads = Collected<BatchRead, ReadDone>;
+type Reads = Collected<BatchRead<ReadOperation>, ReadDone>;
 
 fn keys(count: usize) -> Vec<Bytes> {
     (0..count).map(|key| format!("key {key}").into()).collect()

@@ -580,6 +580,18 @@ fn merge_that_would_make_the_record_unreplicable_is_refused() {
 }
 
 #[test]
+fn page_of_reads_has_what_a_read_returns() {
+    let mut rig = Rig::new();
+    for sequence in 1..=2 {
+        rig.assigned(&assign_dot(sequence, &Siblings::default()));
+        for (most, head_only) in [(0, true), (u32::MAX, false)] {
+            let read = rig.read(EPOCH, SIBLINGS, "k", head_only);
+            assert_eq!(rig.paged(SIBLINGS, most), Some(read));
+        }
+    }
+}
+
+#[test]
 fn listing_marks_a_record_without_values_as_absent() {
     let mut rig = Rig::new();
     assert_eq!(rig.listed(SIBLINGS, b"k"), None);

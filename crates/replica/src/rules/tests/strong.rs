@@ -537,6 +537,24 @@ fn impossible_ballot_numbers_are_refused() {
 }
 
 #[test]
+fn page_of_reads_has_what_a_read_returns() {
+    let mut rig = Rig::strong();
+    assert_eq!(rig.paged(STRONG, 0), None);
+    for mutation in [
+        prepare(3),
+        accept(5, text("v")),
+        prepare(6),
+        accept(7, long(1)),
+        accept(9, None),
+    ] {
+        rig.mutate(mutation);
+        for most in [0, 100, u32::MAX] {
+            assert_eq!(rig.paged(STRONG, most), Some(rig.register(Some(most))));
+        }
+    }
+}
+
+#[test]
 fn listing_marks_a_settled_delete_as_absent() {
     let mut rig = Rig::strong();
     rig.mutate(prepare(5));

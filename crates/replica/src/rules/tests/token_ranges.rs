@@ -17,6 +17,7 @@ pub(super) fn whole(partition: u32) -> Scan {
         value_bytes_max: u32::MAX,
         prefix: Bytes::new(),
         reverse: false,
+        as_reads: false,
     }
 }
 
@@ -42,6 +43,33 @@ impl Rig {
         let page = self.page(&scan).unwrap();
         assert_eq!(page.entries, []);
         page.keys.into_iter().find(|listed| listed.key == key)
+    }
+
+    /// The answer for the key `k` in a page of reads. Checks that the page waits for its sync.
+    pub(super) fn paged(&self, bucket: u32, value_bytes_max: u32) -> Option<Answer> {
+        let hash = self.view.hash(bucket, b"k");
+        let scan = Scan {
+            bucket,
+            value_bytes_max,
+            as_reads: true,
+            ..whole(hash.partition(2))
+        };
+        let mut read = self
+            .replica
+            .scan(&self.store, self.context(), [(EPOCH, &scan)]);
+        let Some(Answer::Page(page)) = read.answers.pop() else {
+            panic!("the page was refused");
+        };
+        assert_eq!((page.entries.len(), page.keys.len()), (0, 0));
+        let reads = page.reads?;
+        assert!(reads.keys.iter().eq(["k"]));
+        assert_eq!(read.touched, [hash]);
+        let answer = reads.found.read(1).unwrap().pop();
+        assert_eq!(
+            read.corrupt.len(),
+            answer.iter().filter_map(refused).count()
+        );
+        answer
     }
 
     /// Scans a whole token range. Returns its keys and the number of pages.
@@ -182,6 +210,22 @@ fn page_that_covers_a_corrupt_record_is_refused() {
     let partition = rig.view.hash(GROUP, b"key 3").partition(2);
     assert_eq!(rig.page(&whole(partition)), Err(RefusalKind::Corrupt));
     assert!(rig.page(&whole(1 - partition)).is_ok());
+}
+
+#[test]
+fn page_of_reads_refuses_only_the_corrupt_key() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.paged(GROUP, u32::MAX), None);
+    let write = put(GROUP, "k", NOW_MS, Some(vec![7; 5_000].into()));
+    rig.write(&write);
+    let (head, record) = (write.record.head, write.record);
+    assert_eq!(rig.paged(GROUP, 5_000), Some(Answer::Found(record)));
+    assert_eq!(rig.paged(GROUP, 4_999), Some(Answer::FoundHead(head)));
+    let key = rig.storage_key(GROUP, "k");
+    rig.store
+        .corrupt(Family::Values, &key, |bytes| bytes[0] ^= 1);
+    let answer = rig.paged(GROUP, 5_000).unwrap();
+    assert_eq!(refused(&answer), Some(RefusalKind::Corrupt));
 }
 
 #[test]

@@ -495,6 +495,7 @@ fn a_scan_counts_deleted_and_expired_keys_as_examined_but_not_as_returned() {
         value_bytes_max: 0,
         prefix: "a/".into(),
         reverse: false,
+        as_reads: false,
     };
     let mut counts = ScanCounts::default();
     let scans = [(rig.view.ordinal(), &scan)];

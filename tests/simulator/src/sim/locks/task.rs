@@ -3,7 +3,8 @@
 
 use super::oracle::ClockErrors;
 use super::{LOCK_KEY, LockEvent, Request, Waiters};
-use crate::sim::client::{Machine, Running};
+use crate::sim::client::Running;
+use crate::sim::machine::Machine;
 use crate::sim::scenario::Micros;
 use crate::sim::workload::{Action, AppCall};
 use crate::sim::world::{Event, World, key_bytes};

@@ -5,7 +5,7 @@
 //! [`crate::order`] checks what readers see then.
 
 use super::Oracle;
-use crate::sim::client::Machine;
+use crate::sim::machine::Machine;
 use crate::sim::world::World;
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_protocol::level::Level;

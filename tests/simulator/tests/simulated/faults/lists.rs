@@ -30,7 +30,7 @@ fn streaming_from_only_one_replica_is_detected() {
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
     assert_detected(
-        124_000_000_006_173,
+        196_000_000_006_173,
         Fault::Replica(Replica::CopiedUnfenced),
         LOST,
     );

@@ -6,7 +6,7 @@ use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn joining_node_that_streams_from_one_replica_is_detected() {
-    assert_detected_with_members(471, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected_with_members(142_000_000_000_471, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn empty_node_that_returns_under_its_old_id_is_detected() {
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
     assert_detected_with_members(
-        131_000_000_002_704,
+        205_000_000_002_704,
         Fault::Lists(ListsFault::OldReturns),
         LOST,
     );

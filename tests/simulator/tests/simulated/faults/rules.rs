@@ -128,7 +128,7 @@ fn stale_read_in_a_session_is_detected() {
 
 #[test]
 fn scan_that_ignores_its_session_is_detected() {
-    assert_detected(10_000_000_000_007, Fault::ScanAlone, &["session"]);
+    assert_detected(12_000_000_000_007, Fault::ScanAlone, &["session"]);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     assert_detected(
-        92_000_000_000_830,
+        103_000_000_000_830,
         Fault::Replica(Replica::BaseIgnored),
         &oracles,
     );
@@ -251,7 +251,7 @@ fn joint_read_of_only_the_new_replicas_is_detected() {
 fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
     assert_detected(
-        14_000_000_001_481,
+        17_000_000_001_481,
         Fault::Client(Client::NewcomerAlone),
         &oracles,
     );
@@ -279,7 +279,7 @@ fn write_falsely_reported_as_not_applied_is_detected() {
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
     assert_detected(
-        113_000_000_002_827,
+        270_000_000_002_827,
         Fault::Client(Client::ChecksumIgnored),
         &["phantom"],
     );
@@ -326,7 +326,7 @@ fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
 #[test]
 fn losing_paxos_promises_in_a_crash_is_detected() {
     assert_detected(
-        133_000_000_000_958,
+        144_000_000_000_958,
         Fault::Replica(Replica::PromisesForgotten),
         STRONG,
     );
@@ -349,7 +349,7 @@ fn mistaking_a_promise_for_a_reservation_is_detected() {
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
     assert_detected(
-        135_000_000_000_519,
+        155_000_000_000_519,
         Fault::Client(Client::ReservedEarly),
         STRONG,
     );
@@ -416,4 +416,24 @@ fn sharing_one_reply_among_bundled_writes_is_detected() {
         Fault::Client(Client::BundleReplyShared),
         &["quorum"],
     );
+}
+
+#[test]
+fn batched_strong_read_that_ignores_a_round_in_progress_is_detected() {
+    assert_detected_with_batches(98, Fault::Batches(Client::PromisesIgnored), STRONG);
+}
+
+#[test]
+fn batched_strong_read_of_an_uncommitted_expiry_is_detected() {
+    assert_detected_with_batches(12, Fault::Batches(Client::ExpiryUnsettled), &["expired"]);
+}
+
+#[test]
+fn page_that_ignores_a_round_in_progress_is_detected() {
+    assert_detected(573, Fault::Pages(Client::PromisesIgnored), STRONG);
+}
+
+#[test]
+fn page_with_an_uncommitted_expiry_is_detected() {
+    assert_detected(195, Fault::Pages(Client::ExpiryUnsettled), &["expired"]);
 }

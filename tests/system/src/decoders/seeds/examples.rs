@@ -80,6 +80,7 @@ pub(super) fn scan() -> Scan {
         value_bytes_max: 4_096,
         prefix: "prefix".into(),
         reverse: false,
+        as_reads: false,
     }
 }
 

@@ -93,6 +93,7 @@ fn add_requests_of_many(seeds: &mut Seeds) {
         keys: Keys::new([&KEY[..], b"other"].into_iter()).expect("there are keys"),
         head_only: true,
         value_bytes_max: Some(4_096),
+        registers: false,
     };
     let many = request(vec![Operation::ReadMany(many)]);
     seeds.add("request", "read_many", encode(&many));
@@ -157,7 +158,7 @@ fn add_replies(seeds: &mut Seeds) {
         ],
         reached: Some("reached".into()),
         keys: vec![page_key(Some(5)), page_key(None)],
-        floor: Stamp::default(),
+        ..Page::default()
     };
     let floor = Stamp::at(6);
     let copied = copied(&stored);

@@ -3,6 +3,7 @@
 use super::Seeds;
 use super::examples::{BUCKET, KEY, reply, request};
 use annulet_protocol::ballot::Ballot;
+use annulet_protocol::batch::{FoundMany, Keys};
 use annulet_protocol::codec::encode;
 use annulet_protocol::delegate::{Pull, Settle, Settled};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
@@ -12,6 +13,7 @@ use annulet_protocol::register::message::{
     Accept, Accepted, Learn, Preempted, Prepare, Promise, ReadRegister, Shown,
 };
 use annulet_protocol::register::{Change, Condition, LOG_MAX, NewValue, Register, Turn};
+use annulet_protocol::scan::{Page, PageReads};
 use annulet_replica::acceptor::{self, Acceptor};
 use annulet_replica::storage::layout::register::{self, StoredRegister};
 use bytes::Bytes;
@@ -215,7 +217,17 @@ fn add_replies(seeds: &mut Seeds) {
         accepted: Some(shown),
     };
     let promised = ballot(9);
+    let answers = [Box::new(promise.clone()), Box::default()].map(Answer::Promise);
+    let reads = PageReads {
+        keys: Keys::new([&KEY[..], b"other"].into_iter()).expect("there are keys"),
+        found: FoundMany::new(&answers),
+    };
+    let page = Page {
+        reads: Some(Box::new(reads)),
+        ..Page::default()
+    };
     for (name, answer) in [
+        ("page_of_reads", Answer::Page(page)),
         ("promise", Answer::Promise(Box::new(promise))),
         ("promise_of_nothing", Answer::Promise(Box::default())),
         ("accepted", Answer::Accepted(Accepted {})),
