@@ -56,6 +56,10 @@ def train_nodes(cluster: Cluster) -> None:
         bench(cluster, "cache", "put", shape)
         bench(cluster, "default", "put", shape)
         bench(cluster, "default", "get", shape, "--level", "one", "--no-load")
+    for bucket in ("default", "siblings", "strong"):
+        bench(cluster, bucket, "get", BULK_SHAPES[0])
+        for flags in ([], ["--keys"]):
+            cluster.build.run("scan", "--bucket", bucket, *flags, profile=cluster.profile)
     # Hints and repair, and then reads from files instead of memtables.
     cluster.stop(3)
     bench(cluster, "default", "put", SHAPES[2], "--no-load")
