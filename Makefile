@@ -45,7 +45,7 @@ export CARGO_PROFILE_QUICK_OPT_LEVEL = $(OPT_LEVEL)
 # selects one.
 EVERYTHING = --workspace --features annulet-tests/cluster,annulet-simulator/faults \
     $(if $(filter quick,$(NATIVE)),--no-default-features) \
-    $(addprefix --exclude annulet-,bench-peers fuzz swift swift-generator)
+    $(addprefix --exclude annulet-,bench-calls bench-peers fuzz swift swift-generator)
 
 ##@ Use
 

@@ -36,7 +36,7 @@ install() { # profile prefix
     mv "$2/lib/.libannulet_swift.a.new" "$2/lib/libannulet_swift.a"
     describe >"$2/lib/pkgconfig/annulet-swift.pc"
     # SwiftPM does not see that a library has changed: what was linked with the old one goes.
-    rm -rf "$home"/*/*/*/*.xctest "$home"/*/*/*/{bench,sessions}
+    rm -rf "$home"/*/*/*/*.xctest "$home"/*/*/*/{bench,calls,sessions}
 }
 
 # Writes the modules AnnuletCore and annuletFFI, from the library's description of its exports.

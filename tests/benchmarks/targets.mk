@@ -29,7 +29,7 @@ tune-cli: rocksdb ## The same for speed work, into target/tune/annulet; benchmar
 	$(STAGE) $@ cargo build --profile tune -p annulet-cli
 
 # Each word of CASES is GROUP or GROUP/CASE. Any other word is a case of `compare`.
-BENCH_GROUPS := compare redis requests cache groups cold steady maintenance faults regions \
+BENCH_GROUPS := compare calls redis requests cache groups cold steady maintenance faults regions \
     backup overload contended memory
 qualify = $(if $(filter $(BENCH_GROUPS),$(1))$(findstring /,$(1)),,compare/)$(1)
 NAMED := $(or $(foreach word,$(CASES),$(call qualify,$(word))),compare)
@@ -78,6 +78,17 @@ bench-redis-py:
 
 measure-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,$(BUILD)-cli)
 	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
+
+# $(call times,INTERFACE...) is empty unless `calls` times one of them.
+times = $(call includes,calls,$(1))
+measure-calls: setup $(BUILD)-cli bench-redis-py
+	$(call install_client,python)
+	$(if $(call times,node keyv express-rate-limit),$(call install_client,node))
+	$(if $(call times,rust),cargo build --profile $(BUILD) -p annulet-bench-calls)
+	$(if $(call times,swift),if scripts/swift-env.sh path; then $(call install_client,swift) && \
+	    SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build; fi)
+	$(call bench_python,$(MEASURED)/annulet) -m calls $(call cases,calls) $(SCALED) \
+	    $(addprefix --rounds ,$(ROUNDS)) $(addprefix --seed ,$(SEED))
 
 measure-requests: setup $(BUILD)-cli bench-redis-py
 	$(call install_client,python)

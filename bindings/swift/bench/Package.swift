@@ -6,9 +6,8 @@ let package = Package(
     name: "bench",
     platforms: [.macOS(.v13)],
     dependencies: [.package(path: "..")],
-    targets: [
-        .executableTarget(
-            name: "bench", dependencies: [.product(name: "Annulet", package: "swift")])
-    ],
+    targets: ["bench", "calls"].map { name in
+        .executableTarget(name: name, dependencies: [.product(name: "Annulet", package: "swift")])
+    },
     swiftLanguageModes: [.v6]
 )

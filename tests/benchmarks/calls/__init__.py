@@ -1,0 +1,1 @@
+"""Every call through every interface. See tests/benchmarks/README.md."""
