@@ -492,8 +492,8 @@ impl Coordinator for WriteOperation {
         }
         let soonest = [
             self.replicas.next_wake_ms(),
-            self.restamps.next_wake_ms(),
-            self.order.wake_ms,
+            // A lookup does not matter while the write waits for something else.
+            self.order.wake_ms.or(self.restamps.next_wake_ms()),
             self.forwarder_wake_ms(),
         ]
         .into_iter()

@@ -349,7 +349,8 @@ impl World {
                 .next_wake_ms()
                 .is_some_and(|at| at <= now.mono_ms)
             {
-                let why = format!("operation {op} busy-loops: its next timer is already due");
+                let machine = &running.machine;
+                let why = format!("operation {op} busy-loops, with a timer due: {machine:?}");
                 self.oracle.fail("deadline", why);
             }
             self.carry_out(client, op, Cause::Timer, steps);

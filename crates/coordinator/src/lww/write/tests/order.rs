@@ -117,6 +117,24 @@ fn a_write_waits_for_the_result_of_a_later_one_of_its_client() {
 }
 
 #[test]
+fn a_write_that_waits_for_a_later_one_is_not_woken_by_its_abandoned_lookup() {
+    let mut rig = put(Level::Quorum);
+    let unsure = Written {
+        superseded: Some(record(5, None).head.version),
+        was_stored: Some(WasStored::Unsure),
+    };
+    rig.answer(1, Answer::Written(unsure));
+    rig.answer(2, higher(5, false));
+    let lookup_end_ms = rig.machine.restamps.next_wake_ms().unwrap();
+    later_put(&mut rig).start(&mut rig.core, NOW);
+    let write = rig.sent.iter().find(|send| send.node == NodeId(3));
+    rig.respond_to(3, write.unwrap().attempt, 1, Ok(higher(5, false)));
+    rig.now.mono_ms = lookup_end_ms;
+    rig.machine.handle_timer(&mut rig.core, rig.now);
+    assert!(rig.machine.next_wake_ms() > Some(lookup_end_ms));
+}
+
+#[test]
 fn later_writes_that_were_not_yet_sent_stay_above_a_new_timestamp() {
     let mut rig = put(Level::Quorum);
     let queued = [later_put(&mut rig), later_put(&mut rig)];
