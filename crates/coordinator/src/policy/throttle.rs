@@ -103,9 +103,12 @@ impl Throttle {
     fn evaluate(&mut self, now_ms: u64) {
         let since_ms = now_ms.saturating_sub(self.judged_ms);
         let all = self.taken + self.refused;
+        let is_calm = now_ms >= self.refused_ms + CALM_MS;
         // Without replies, adjust only after a long silence.
         let steps = match since_ms / STEP_MS {
             steps if steps > SILENT_STEPS => steps,
+            // A client with few calls recovers as soon as a busy one.
+            steps if all > 0 && is_calm => steps,
             steps if all > 0 => steps.min(1),
             _ => 0,
         };
@@ -187,6 +190,16 @@ mod tests {
         assert!((100..500).contains(&sent), "{sent}");
         let (_, taken) = ask(&mut throttle, 5..10, 100, 100);
         assert_eq!(taken, 10_000, "throttling must end once the node recovers");
+    }
+
+    #[test]
+    fn low_rate_client_recovers_within_seconds() {
+        let mut throttle = Throttle::default();
+        ask(&mut throttle, 0..5, 100, 0);
+        for now_ms in (5_000..10_000).step_by(400) {
+            throttle.record(1, 0, now_ms);
+        }
+        assert!(!throttle.holds(WHOLE - 1, 10_000));
     }
 
     #[test]
