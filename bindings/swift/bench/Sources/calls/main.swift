@@ -55,14 +55,17 @@ func send(_ message: some Encodable) throws {
     FileHandle.standardOutput.write(try JSONEncoder().encode(message) + [0x0a])
 }
 
-let values = try FileHandle(forReadingFrom: URL(filePath: "/dev/urandom")).readData(ofLength: 4 << 20)
+let random = try FileHandle(forReadingFrom: URL(filePath: "/dev/urandom"))
+let values = random.readData(ofLength: 4 << 20)
 let client = try await Annulet.connect(profile: CommandLine.arguments[1])
 try send(calls.split(separator: " ").map(String.init))
 while let line = readLine() {
     let turn = try JSONDecoder().decode(Turn.self, from: Data(line.utf8))
     var bucket = client.bucket(turn.bucket)
-    if turn.call == "session_get" { bucket = try client.session().bucket(turn.bucket) }
-    if turn.call == "cached_get" { bucket = try bucket.cached(maxStale: .seconds(60), maxBytes: 1 << 20) }
+    if turn.call == "session_get" { bucket = client.session().bucket(turn.bucket) }
+    if turn.call == "cached_get" {
+        bucket = try bucket.cached(maxStale: .seconds(60), maxBytes: 1 << 20)
+    }
     _ = try await bucket.exists("connect")
     var samples: [[Double]] = []
     for input in turn.inputs {
