@@ -56,8 +56,10 @@ def train_nodes(cluster: Cluster) -> None:
         bench(cluster, "cache", "put", shape)
         bench(cluster, "default", "put", shape)
         bench(cluster, "default", "get", shape, "--level", "one", "--no-load")
-    for bucket in ("default", "siblings", "strong"):
-        bench(cluster, bucket, "get", BULK_SHAPES[0])
+    # `bench` has no batches for a siblings bucket, but concurrent gets share messages too.
+    reads = {"default": BULK_SHAPES[0], "strong": BULK_SHAPES[0], "siblings": SHAPES[3]}
+    for bucket, shape in reads.items():
+        bench(cluster, bucket, "get", shape)
         for flags in ([], ["--keys"]):
             cluster.build.run("scan", "--bucket", bucket, *flags, profile=cluster.profile)
     # Hints and repair, and then reads from files instead of memtables.
