@@ -580,7 +580,7 @@ fn merge_that_would_make_the_record_unreplicable_is_refused() {
 }
 
 #[test]
-fn page_of_reads_has_what_a_read_returns() {
+fn after_concurrent_writes_a_page_has_the_same_siblings_as_a_read() {
     let mut rig = Rig::new();
     for sequence in 1..=2 {
         rig.assigned(&assign_dot(sequence, &Siblings::default()));

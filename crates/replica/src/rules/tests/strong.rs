@@ -537,7 +537,7 @@ fn impossible_ballot_numbers_are_refused() {
 }
 
 #[test]
-fn page_of_reads_has_what_a_read_returns() {
+fn after_each_prepare_or_accept_a_page_has_the_same_register_as_a_read() {
     let mut rig = Rig::strong();
     assert_eq!(rig.paged(STRONG, 0), None);
     for mutation in [
