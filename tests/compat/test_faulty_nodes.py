@@ -39,7 +39,8 @@ def delays(tmp_path):
 @pytest.fixture
 def cluster(current, delays, tmp_path):
     """Node 2 obeys `delays`."""
-    lay_out(current, tmp_path / "cluster", partitions=8)
+    # Fewer partitions than the default would double during a test, which takes many syncs.
+    lay_out(current, tmp_path / "cluster")
     with Cluster(current, tmp_path / "cluster") as cluster:
         for node in NODES:
             cluster.launch(node, delays.attach(current) if node == 2 else current)

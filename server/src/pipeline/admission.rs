@@ -29,8 +29,8 @@ pub(super) struct Admission {
 }
 
 impl Admissions {
-    pub(super) fn new(what: &'static str, limit: Size) -> Self {
-        let backlog = Arc::new(Mutex::new(Backlog::new(limit)));
+    pub(super) fn new(what: &'static str, backlog: Backlog) -> Self {
+        let backlog = Arc::new(Mutex::new(backlog));
         Self { what, backlog }
     }
 

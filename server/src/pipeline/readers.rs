@@ -12,7 +12,7 @@ use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
-use annulet_replica::fair::{Flow, PAGES_MAX, Size, Turns};
+use annulet_replica::fair::{Backlog, Flow, PAGES_MAX, Size, Turns};
 use annulet_replica::rules::{ReadAnswers, RequestContext, ScanCounts};
 use std::sync::Arc;
 use std::time::Instant;
@@ -221,7 +221,10 @@ impl Readers {
     pub(super) fn start(settings: Settings, limits: &Limits) -> std::io::Result<Self> {
         Ok(Self {
             pool: Pool::start(settings)?,
-            admissions: Admissions::new("reads", Size::new(limits.operations_queued, 0)),
+            admissions: Admissions::new(
+                "reads",
+                Backlog::new(Size::new(limits.operations_queued, 0)),
+            ),
         })
     }
 

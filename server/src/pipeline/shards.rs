@@ -12,7 +12,7 @@ use crate::clock;
 use crate::config::Limits;
 use crate::storage::read_ahead::ReadAhead;
 use annulet_protocol::message::Answer;
-use annulet_replica::fair::{Flow, Size, Turns};
+use annulet_replica::fair::{Backlog, Flow, Size, Turns};
 use annulet_replica::rules::Mutation;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Shards {
         let (queues, receivers) = queues.unzip();
         let shards = Self {
             queues,
-            admissions: Admissions::new("writes", limit),
+            admissions: Admissions::new("writes", Backlog::of_writes(limit)),
             doorbell: Doorbell::new(),
         };
         (shards, receivers)

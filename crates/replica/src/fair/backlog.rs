@@ -3,17 +3,24 @@
 //! An overloaded stage would end up starting every job just after its deadline. So a flow that has
 //! work queued is refused more if its previous job took over half of the new job's remaining time.
 //! A light flow gets its turns quickly, and so the heaviest flow is refused first.
+//!
+//! Writes share their syncs, so refusing a few of them speeds up no others. A flow with a short
+//! backlog of writes is therefore refused only if its previous job took all of that time.
 
 use super::{Flow, Size};
 use std::collections::BTreeMap;
 
 /// Idle flows are forgotten above this number.
 const FLOWS_KEPT: usize = 4_096;
+/// A backlog of writes below this size fits in one batch, even on a slow core.
+const SHORT_WRITES: Size = Size::new(128, Size::BATCH.bytes);
 
 /// The work that one stage has admitted and not finished.
 #[derive(Debug)]
 pub struct Backlog {
     limit: Size,
+    /// A flow that holds less has a short backlog.
+    short: Size,
     total: Size,
     flows: BTreeMap<Flow, Account>,
 }
@@ -39,8 +46,17 @@ impl Backlog {
     pub fn new(limit: Size) -> Self {
         Self {
             limit,
+            short: Size::default(),
             total: Size::default(),
             flows: BTreeMap::new(),
+        }
+    }
+
+    /// Like [`Self::new`], for a stage whose jobs share a sync.
+    pub fn of_writes(limit: Size) -> Self {
+        Self {
+            short: SHORT_WRITES,
+            ..Self::new(limit)
         }
     }
 
@@ -65,7 +81,9 @@ impl Backlog {
             self.flows.retain(|_, account| account.held.records > 0);
         }
         let account = self.flows.entry(flow).or_default();
-        if account.held.records > 0 && account.latency_us > left_us / 2 {
+        let is_long = account.held.fills(self.short);
+        let latency_max_us = if is_long { left_us / 2 } else { left_us };
+        if account.held.records > 0 && account.latency_us > latency_max_us {
             return Err(Overload::Slow(account.latency_us));
         }
         let mut needed = self.total;

@@ -130,6 +130,17 @@ fn the_heaviest_flow_is_refused_first() {
 }
 
 #[test]
+fn after_a_slow_sync_a_short_backlog_of_writes_admits_what_may_finish_in_time() {
+    let mut backlog = Backlog::of_writes(Size::new(1_000, usize::MAX));
+    backlog.release(CRAWLER, Size::default(), 800);
+    let mut admit = |left_us| backlog.admit(CRAWLER, PUT, left_us, false);
+    assert_eq!(admit(1_000), Ok(()));
+    assert_eq!(admit(799), Err(Overload::Slow(800)));
+    assert_eq!((0..1_000).take_while(|_| admit(1_000).is_ok()).count(), 127);
+    assert_eq!(admit(1_600), Ok(()));
+}
+
+#[test]
 fn a_write_is_divided_only_if_each_task_concerns_one_record() {
     let record = Mutation::Task(Task::Remove { key: Bytes::new() });
     let turn = Size::new(2, 1_000);
