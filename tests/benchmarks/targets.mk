@@ -16,8 +16,6 @@ ifneq ($(filter-out dist release tune,$(BUILD))$(words $(BUILD)),1)
 $(error BUILD must be dist, release or tune, not '$(BUILD)')
 endif
 MEASURED := $(dir $(BUILT))$(BUILD)
-# The build of the benchmarks that gain nothing from `dist`, because the disk or RocksDB dominates.
-PLAIN := $(subst dist,release,$(BUILD))
 # $(call install_client,LANGUAGE) builds a client, and installs it for tests.
 install_client = $(if $(filter dist,$(BUILD)),scripts/pgo.sh $(1)) scripts/$(1).sh install $(BUILD)
 .PHONY: dist-cli release-cli tune-cli
@@ -54,11 +52,10 @@ BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(
 # Make must not expand the `$` of a regular expression.
 override ROWS := $(value ROWS)
 export ROWS
-# $(call bench_python,BINARY) runs Python with the installed client.
-bench_python = ANNULET_BIN=$(1) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
-    scripts/python.sh run python -u
-PLAIN_BIN := $(or $(ANNULET_BIN),$(dir $(BUILT))$(PLAIN)/annulet)
-PLAIN_CLI := $(if $(ANNULET_BIN),,$(PLAIN)-cli)
+# Runs Python with the installed client.
+BENCH_PYTHON := ANNULET_BIN=$(or $(ANNULET_BIN),$(MEASURED)/annulet) \
+    PYTHONPATH=tests/support:tests/benchmarks:target/python/bench scripts/python.sh run python -u
+BENCH_CLI := $(if $(ANNULET_BIN),,$(BUILD)-cli)
 SCALED := $(addprefix --scale ,$(SCALE))
 
 BLOCKING := $(call includes,compare,blocking)
@@ -76,49 +73,49 @@ bench-redis-py:
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
-measure-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,$(BUILD)-cli)
+measure-redis: $(if $(BIN_DIR),,$(BENCH_CLI))
 	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
 
 # $(call times,INTERFACE...) is empty unless `calls` times one of them.
 times = $(call includes,calls,$(1))
-measure-calls: setup $(BUILD)-cli bench-redis-py
+measure-calls: setup $(BENCH_CLI) bench-redis-py
 	$(call install_client,python)
 	$(if $(call times,node keyv express-rate-limit),$(call install_client,node))
 	$(if $(call times,rust),cargo build --profile $(BUILD) -p annulet-bench-calls)
 	$(if $(call times,swift),if scripts/swift-env.sh path; then $(call install_client,swift) && \
 	    SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build; fi)
-	$(call bench_python,$(MEASURED)/annulet) -m calls $(call cases,calls) $(SCALED) \
+	$(BENCH_PYTHON) -m calls $(call cases,calls) $(SCALED) \
 	    $(addprefix --rounds ,$(ROUNDS)) $(addprefix --seed ,$(SEED))
 
-measure-requests: setup $(BUILD)-cli bench-redis-py
+measure-requests: setup $(BENCH_CLI) bench-redis-py
 	$(call install_client,python)
-	$(call bench_python,$(MEASURED)/annulet) bindings/python/bench/django_requests.py $(ARGS)
+	$(BENCH_PYTHON) bindings/python/bench/django_requests.py $(ARGS)
 
-measure-cache measure-groups measure-regions: measure-%: setup $(BUILD)-cli bench-redis-py
+measure-cache measure-groups measure-regions: measure-%: setup $(BENCH_CLI) bench-redis-py
 	$(call install_client,python)
-	$(call bench_python,$(MEASURED)/annulet) -m $* $(call cases,$*) $(SCALED)
+	$(BENCH_PYTHON) -m $* $(call cases,$*) $(SCALED)
 
-measure-cold: $(PLAIN_CLI)
-	cargo build --profile $(PLAIN) -p annulet-bench-peers
-	$(call bench_python,$(PLAIN_BIN)) -m cold $(call cases,cold) $(SCALED)
+measure-cold: $(BENCH_CLI)
+	cargo build --profile $(BUILD) -p annulet-bench-peers
+	$(BENCH_PYTHON) -m cold $(call cases,cold) $(SCALED)
 
-measure-steady: $(PLAIN_CLI) setup-python $(if $(call includes,steady,sessions),quick-python)
+measure-steady: $(BENCH_CLI) setup-python $(if $(call includes,steady,sessions),quick-python)
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement tests/benchmarks/requirements.txt
-	$(call bench_python,$(PLAIN_BIN)) -m steady $(call cases,steady) \
+	$(BENCH_PYTHON) -m steady $(call cases,steady) \
 	    $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE)) $(if $(NODES),--nodes $(NODES)) \
 	    $(if $(STORES),--stores $(STORES))
 
-measure-maintenance: setup-python $(PLAIN_CLI)
-	scripts/python.sh install $(PLAIN)
-	$(call bench_python,$(PLAIN_BIN)) -m maintenance $(call cases,maintenance) $(SCALED)
+measure-maintenance: setup-python $(BENCH_CLI)
+	$(call install_client,python)
+	$(BENCH_PYTHON) -m maintenance $(call cases,maintenance) $(SCALED)
 
-measure-faults: setup-python $(PLAIN_CLI)
-	$(if $(call includes,faults,writer),scripts/python.sh install $(PLAIN))
-	$(call bench_python,$(PLAIN_BIN)) -m faults $(call cases,faults) $(SCALED)
+measure-faults: setup-python $(BENCH_CLI)
+	$(if $(call includes,faults,writer),$(call install_client,python))
+	$(BENCH_PYTHON) -m faults $(call cases,faults) $(SCALED)
 
-measure-backup: quick-python $(BUILD)-cli
-	$(call bench_python,$(MEASURED)/annulet) tests/benchmarks/backup.py $(call cases,backup)
+measure-backup: quick-python $(BENCH_CLI)
+	$(BENCH_PYTHON) tests/benchmarks/backup.py $(call cases,backup)
 
 measure-overload measure-contended: measure-%: rocksdb $(BUILD)-cli
 	cargo bench --profile $(BUILD) -p annulet-tests --features cluster --bench $*
