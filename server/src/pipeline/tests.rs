@@ -574,6 +574,7 @@ async fn note_past_its_deadline_is_not_written() {
 async fn busy_pipeline_refuses_work_that_would_miss_its_deadline() {
     const SLOW: Duration = Duration::from_millis(600);
     const SHORT: Duration = Duration::from_millis(1_000);
+    const BACKLOG: usize = 128;
     let bench = Bench::new();
     let stay_slow = async || {
         let since = clock::now();
@@ -586,7 +587,7 @@ async fn busy_pipeline_refuses_work_that_would_miss_its_deadline() {
     stay_slow().await;
     first.await.unwrap();
     bench.probe.hold();
-    let second = bench.spawn(vec![put(GROUP, "b", 1, "1".into())]);
+    let second = bench.spawn(vec![put(GROUP, "b", 1, "1".into()); BACKLOG]);
     bench.probe.sync_begun(2).await;
     let late = vec![put(GROUP, "c", 1, "1".into())];
     let late = bench.ask_within(late, SHORT).await.unwrap();
@@ -597,7 +598,7 @@ async fn busy_pipeline_refuses_work_that_would_miss_its_deadline() {
     assert!(refusal.retry_after_ms.is_some_and(|ms| ms >= 300));
     let patient = bench.spawn(vec![put(GROUP, "d", 1, "1".into())]);
     stay_slow().await;
-    assert_eq!(kinds(&second.await.unwrap().0), ["written"]);
+    assert_eq!(kinds(&second.await.unwrap().0), ["written"; BACKLOG]);
     assert_eq!(kinds(&patient.await.unwrap().0), ["written"]);
     // An idle stage admits any request.
     let short = vec![put(GROUP, "e", 1, "1".into())];
