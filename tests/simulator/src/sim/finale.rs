@@ -181,9 +181,11 @@ impl World {
     }
 
     /// Checks that background replication has delivered every write that a replica coordinated in
-    /// its current incarnation to the other replicas, unless one of them is corrupt or lost.
+    /// its current incarnation to the other replicas, unless one of them is corrupt or lost. Once a
+    /// full forwarding queue has dropped hints, other regions depend on anti-entropy.
     fn check_replicated(&mut self) {
         let view = Arc::clone(&self.operator.view);
+        let is_local = self.has_dropped_forwarding && self.scenario.repair.is_none();
         // In `async` buckets, a crash can lose writes that were already replicated.
         let lasting = |b: &&Bucket| b.durability == Durability::Group;
         let siblings = view.buckets.iter().filter(|b| b.mode == Mode::Siblings);
@@ -203,13 +205,21 @@ impl World {
                 record
             };
             let all: Vec<_> = healthy.iter().map(record).collect();
+            let replicas = ReplicaSet::of(&view, bucket, hash);
+            let region = |server: &usize| replicas.region_of(self.servers[*server].replica.node);
             for (server, record) in healthy.iter().zip(&all) {
+                let is_missing = |dot: &_| {
+                    let others = healthy.iter().zip(&all);
+                    let mut owed =
+                        others.filter(|(at, _)| !is_local || region(at) == region(server));
+                    owed.any(|(_, other)| !other.knows(dot))
+                };
                 let own = &self.servers[*server].replica;
                 let assigned = record.iter().flat_map(|one| &one.dots).map(|m| m.dot);
                 let mut own = assigned.filter(|dot| {
                     dot.actor.node == own.node && dot.actor.incarnation == own.incarnation
                 });
-                if let Some(dot) = own.find(|dot| !all.iter().all(|other| other.knows(dot))) {
+                if let Some(dot) = own.find(is_missing) {
                     let why = format!("{dot:?} of key {key} of `{}`: {all:?}", bucket.name);
                     return self.oracle.fail("spread", why);
                 }

@@ -252,7 +252,10 @@ impl World {
     fn handle_notice(&mut self, server: usize, notice: Notice) {
         match notice {
             Notice::Confirmed => self.coverage.hit("background", "confirmed"),
-            Notice::Forwarded { dropped: 1.., .. } => self.coverage.hit("regions", "dropped"),
+            Notice::Forwarded { dropped: 1.., .. } => {
+                self.has_dropped_forwarding = true;
+                self.coverage.hit("regions", "dropped");
+            }
             Notice::BrakeEased => {
                 if !self.servers[server].held.is_empty() {
                     self.schedule_at(self.now_us, Event::BrakeDue { server });

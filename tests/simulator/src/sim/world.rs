@@ -221,6 +221,8 @@ pub(crate) struct World {
     pub(crate) settling: Settling,
     /// How many hints were undelivered when the final reads began.
     pub(crate) hints_at_read: u64,
+    /// Whether a node has left a write for another region to anti-entropy.
+    pub(crate) has_dropped_forwarding: bool,
     pub(crate) over: bool,
     pub(crate) oracle: Oracle,
     pub(crate) coverage: Coverage,
@@ -281,6 +283,7 @@ impl World {
             quiet_ms: 0,
             settling: Settling::default(),
             hints_at_read: 0,
+            has_dropped_forwarding: false,
             over: false,
             oracle: Oracle::default(),
             coverage: Coverage::default(),

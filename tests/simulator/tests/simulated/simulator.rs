@@ -25,6 +25,14 @@ fn a_former_replica_need_not_hand_off_a_corrupt_value() {
 }
 
 #[test]
+fn a_sibling_that_a_full_forwarding_queue_drops_need_only_reach_its_region() {
+    for seed in [22_811_874, 22_814_027] {
+        let violation = run(seed, SEEDS.options).err();
+        assert_eq!(violation.map(|violation| violation.detail), None);
+    }
+}
+
+#[test]
 fn seed_replays_exactly() {
     SEEDS.check_determinism(&[1, 17, 400, 1_234]);
 }
