@@ -51,7 +51,7 @@
 //! | `dropped` | a merge removes only values that were overwritten |
 //! | `session` | a session never reads anything older than its own writes and earlier reads |
 //! | `twice` | a value appears once, however many replicas coordinated its put |
-//! | `spread` | a write that one replica coordinated reaches the others without any client; only those of its region, if forwarding hints were dropped |
+//! | `spread` | a write that one replica coordinated reaches the others without any client |
 //! | `skew` | no node accepts a client write whose timestamp is too far ahead |
 //! | `full` | no node with a full disk accepts a new value |
 //! | `deadline` | every operation finishes by its deadline, exactly once, and sends nothing after |
