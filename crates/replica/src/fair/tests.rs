@@ -130,7 +130,7 @@ fn the_heaviest_flow_is_refused_first() {
 }
 
 #[test]
-fn after_a_slow_sync_a_short_backlog_of_writes_admits_what_may_finish_in_time() {
+fn when_few_writes_are_queued_after_a_slow_sync_one_with_enough_time_is_admitted() {
     let mut backlog = Backlog::of_writes(Size::new(1_000, usize::MAX));
     backlog.release(CRAWLER, Size::default(), 800);
     let mut admit = |left_us| backlog.admit(CRAWLER, PUT, left_us, false);

@@ -55,7 +55,7 @@ fn different_or_corrupt_records_do_not_agree() {
 }
 
 #[test]
-fn record_older_than_what_a_session_has_seen_is_rejected() {
+fn when_a_session_has_seen_a_newer_record_the_agreed_one_is_rejected() {
     let (old, new) = records();
     let shows = |record, seen: &Siblings| {
         let state = of(&[reply(record, false)]).expect("a record agrees with itself");
