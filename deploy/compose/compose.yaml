@@ -10,7 +10,7 @@ name: annulet
 
 x-container: &container
   # A default would downgrade all nodes at once in a shell that lacks the variable.
-  image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.8.0}
+  image: annulet:${ANNULET_VERSION:?write the version that the nodes run into .env, as in ANNULET_VERSION=0.9.0}
   restart: unless-stopped
   stop_grace_period: 30s
   # Docker's default driver never rotates its files.

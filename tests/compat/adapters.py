@@ -55,6 +55,19 @@ def visit(port: int, cookie: str, *steps: tuple[str, object]) -> tuple[str, Any]
         return response.headers.get("Set-Cookie", cookie).partition(";")[0], json.loads(body)
 
 
+def make_views(port: int, uses: int) -> dict[str, Any]:
+    """Returns what each valid cookie of one session sees, oldest first.
+
+    0.8.0 issues a cookie for every change, and ends the earlier ones once it is used.
+    """
+    views = dict([visit(port, "", ("set", {"cart": SESSION["cart"]}))])
+    for change in [{"user": "ada"}, {"seen": 1}][: uses + 1]:
+        cookie = list(views)[-1]
+        views = {cookie: views[cookie]} | dict([visit(port, cookie, ("set", change))])
+    assert len(views) == 2
+    return views
+
+
 def use_caches_and_limits(cluster: Cluster, writer: str) -> dict[str, Any]:
     """Has each cache store `writer` unless it has an entry, and each limiter count a request.
 
@@ -80,13 +93,15 @@ def main(version: str, destination: str) -> None:
         cluster = stack.enter_context(stored.one_node(Build.released(version), root))
         for name in BUCKETS:
             cluster.cli("bucket", "create", name, "--mode", "lww" if name == "cache" else "strong")
-        cookies = {}
+        cookies, views = {}, {}
         for framework in FRAMEWORKS:
             port = start_site(stack, cluster, framework)
             cookie, _ = visit(port, "", ("login", SESSION["user"]))
             cookies[framework], session = visit(port, cookie, ("set", {"cart": SESSION["cart"]}))
             assert session == SESSION, framework
-        manifest = {"cookies": cookies} | use_caches_and_limits(cluster, version)
+            if version == "0.8.0" and framework in ("flask", "fastapi", "starlette"):
+                views[framework] = [make_views(port, uses) for uses in (0, 1)]
+        manifest = {"cookies": cookies, "views": views} | use_caches_and_limits(cluster, version)
         cluster.stop(1)
         fixture.mkdir(parents=True)
         stored.pack(root, fixture)

@@ -22,6 +22,7 @@ import generate_level_2
 import generate_level_3
 import generate_level_4
 import generate_level_5
+import generate_level_6
 import stored
 from harness import NODES, PATIENCE, Build, Cluster, lay_out, wait_for
 
@@ -219,6 +220,8 @@ def main(version: str, destination: str) -> None:
         manifest |= generate_level_5.generate(build, Path(temporary) / "move", fixture / "move")
         backups = fixture.resolve() / "backups"
         manifest |= generate_backups.generate(build, Path(temporary) / "backed-up", backups)
+        groups = fixture.resolve() / "groups"
+        manifest |= generate_level_6.generate(build, Path(temporary) / "groups", groups)
         generate_foundings.generate(build, Path(temporary), fixture)
     # One record per line.
     text = re.sub(r"\n {4,}|\n {3}(?=\})", " ", json.dumps(manifest, indent=1))

@@ -29,9 +29,7 @@ def with_peers(cluster: Cluster) -> None:
     for node in NODES:
         set_source(cluster, node, f"peers = {json.dumps([*cluster.addresses.values()])}")
         cluster.launch(node, cluster.build)
-    # Up to 0.7.0, the nodes found the cluster by themselves.
-    if cluster.build.has_command("cluster", "found"):
-        cluster.cli("cluster", "found")
+    cluster.cli("cluster", "found")
     for node in NODES:
         cluster.await_ready(node)
 

@@ -346,3 +346,36 @@ def test_backups_restore_whole(current, fixture, manifest, tmp_path, kind):
             assert stored.policies(client) == manifest["backed_up_policies"]
             for name, content in manifest["backed_up"].items():
                 assert stored.content(client.bucket(name)) == content, name
+
+
+@since("0.8.0")
+class TestFeatureLevel6:
+    def check(self, client, manifest):
+        for mode, content in manifest["groups_content"].items():
+            bucket = client.bucket(mode)
+            assert stored.content(bucket) == content, mode
+            own = sorted(key.encode() for key in content if key.startswith("user:7/"))
+            assert list(bucket.scan(prefix="user:7/")) == own, mode
+        settings = [(b.group_by, b.group_max_bytes) for b in client.buckets() if b.group_by]
+        assert settings == [("/", 1 << 20)] * len(stored.MODES)
+
+    def test_groups_tokens_and_cursors_are_kept(self, current, fixture, manifest, tmp_path):
+        stored.unpack(fixture / "groups", tmp_path)
+        with Cluster(current, tmp_path) as cluster:
+            cluster.start(*cluster.addresses)
+            assert cluster.await_feature_level(current) >= manifest["groups_level"] == 6
+            with stored.connect(cluster.profile) as client:
+                session = client.session_from(bytes.fromhex(manifest["groups_session"]))
+                for mode in stored.MODES[:2]:
+                    assert b"user:7/session" in list(session.bucket(mode).scan(prefix="user:7/"))
+                self.check(client, manifest)
+                scan = client.bucket("lww").scan
+                for direction, cursor in manifest["groups_cursors"].items():
+                    order = {"prefix": "user:7/", "reverse": direction == "reverse"}
+                    assert list(scan(**order, cursor=cursor)) == list(scan(**order))[3:]
+
+    def test_a_backup_of_groups_restores_whole(self, current, fixture, manifest, tmp_path):
+        with stored.one_node(current, tmp_path / "cluster") as cluster:
+            cluster.cli("restore", fixture / "groups/backups/differential")
+            with stored.connect(cluster.profile) as client:
+                self.check(client, manifest)

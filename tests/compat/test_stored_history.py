@@ -110,6 +110,15 @@ def test_a_backup_by_0_5_0_restores_but_is_no_base(current, tmp_path):
     ]
 
 
+def check_views(port, views):
+    """Each cookie of a session of 0.8.0 sees its own view, and no earlier one sees a change."""
+    assert {cookie: adapters.visit(port, cookie)[1] for cookie in views} == views
+    earlier, latest = views
+    changed, _ = adapters.visit(port, latest, ("set", {"account": 1}))
+    assert adapters.visit(port, changed)[1] == views[latest] | {"account": 1}
+    assert "account" not in adapters.visit(port, earlier)[1]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("fixture", having("adapters"))
 def test_sessions_cache_entries_and_counts_of_the_adapters_are_kept(current, fixture, tmp_path):
@@ -124,6 +133,8 @@ def test_sessions_cache_entries_and_counts_of_the_adapters_are_kept(current, fix
             assert adapters.visit(port, changed)[1] == adapters.SESSION | {"cart": []}, framework
             adapters.visit(port, changed, ("logout", None))
             assert adapters.visit(port, cookie)[1] == {}, framework
+            for views in manifest.get("views", {}).get(framework, []):
+                check_views(port, views)
         found = adapters.use_caches_and_limits(cluster, "0")
     assert found["caches"] == manifest["caches"]
     restarted = RESTARTED_COUNTS.get(fixture.parent.name, ())

@@ -203,8 +203,7 @@ class Tour:
     def setup(self, certs: Path) -> None:
         """Commands that prepare files, and revocation."""
         self.cli("init kv-1.example.net --dir", self.work / "init")
-        if self.client.has_command("cluster", "found"):
-            assert self.cli("cluster found")["nodes"] == 4
+        assert self.cli("cluster found")["nodes"] == 4
         self.cli("cert client revoked --seed 127.0.0.1:1 --dir", certs)
         self.cli("cert revoke", certs / "revoked.pem")
         wait_for("the revocation", lambda: self.cli("cert revoked"))
