@@ -7,35 +7,23 @@ const { isDeepStrictEqual: isSame } = require('node:util')
 /** @typedef {Record<string, any>} Fields Parsed JSON. */
 
 /**
- * The request's own fields, with those that the other request has added. If that would undo a
- * change, which may be a login or a logout, only the request's removals apply.
+ * The request's own fields, unless it has changed nothing. They are never merged. A loaded value
+ * that another request has removed stays so, because that may be a logout.
  *
  * @type {(loaded: Fields, stored: Fields, own: Fields) => Fields}
  */
 function reconcile(loaded, stored, own) {
-  if (undoes(loaded, stored, own)) return withRemovals(loaded, stored, own)
-  const added = Object.entries(stored).filter(([name]) => !Object.hasOwn(loaded, name))
-  return { ...Object.fromEntries(added), ...own }
-}
-
-/** @type {(loaded: Fields, stored: Fields, own: Fields) => boolean} */
-function undoes(loaded, stored, own) {
-  return Object.keys(loaded).some((name) => {
-    const [before, theirs, ours] = [loaded, stored, own].map((one) => field(one, name) ?? null)
-    if (isSame(theirs, before) || isSame(theirs, ours)) return false
-    if (isSame(ours, before)) return true
-    if (isObject(before) && isObject(ours)) return !isObject(theirs) || undoes(before, theirs, ours)
-    return isUnset(theirs) && !isUnset(ours)
-  })
+  return isSame(own, loaded) ? stored : withoutRemoved(loaded, stored, own)
 }
 
 /** @type {(loaded: Fields, stored: Fields, own: Fields) => Fields} */
-function withRemovals(loaded, stored, own) {
-  const entries = Object.entries(stored).map(([name, theirs]) => {
-    const [before, ours] = [field(loaded, name), field(own, name)]
-    if ([before, theirs, ours].every(isObject)) return [name, withRemovals(before, theirs, ours)]
-    const isRemoved = ours === undefined || (isUnset(ours) && !isUnset(before))
-    return [name, before !== undefined && isRemoved ? ours : theirs]
+function withoutRemoved(loaded, stored, own) {
+  const entries = Object.entries(own).map(([name, ours]) => {
+    const [before, theirs] = [field(loaded, name), field(stored, name)]
+    if ([before, theirs, ours].every(isObject)) return [name, withoutRemoved(before, theirs, ours)]
+    // A new flash message survives the removal of the earlier ones.
+    const isNewList = Array.isArray(ours) && !isSame(ours, before)
+    return [name, isUnset(theirs) && !isUnset(before) && !isNewList ? theirs : ours]
   })
   return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
 }
@@ -52,7 +40,7 @@ function isObject(value) {
 
 /** @param {unknown} value */
 function isUnset(value) {
-  return value === null || value === false
+  return value === undefined || value === null || value === false
 }
 
 module.exports = { reconcile }

@@ -2,8 +2,7 @@
 'use strict'
 // A store for express-session. express-session.d.ts documents it.
 
-const { json } = require('./given.cjs')
-const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.cjs')
+const { replace, sessionSettings } = require('./sessions.cjs')
 const { storedKey } = require('./store.cjs')
 
 /** @import { Callback, Cookie, Seen, Settings } from './sessions.cjs' */
@@ -32,8 +31,7 @@ function sessionStore(session, options = {}) {
  * @param {Settings} settings
  */
 function sessionMethods(store, settings) {
-  const { connection, prefix, lifetime } = settings
-  const [call, inTurn] = [caller(connection), orderedCaller(connection)]
+  const { calls, prefix, lifetime } = settings
   const { createSession } = store
   /**
    * The session objects that were loaded or saved. express-session calls `set` for both new and
@@ -48,7 +46,7 @@ function sessionMethods(store, settings) {
   return {
     /** @type {(id: string, callback?: Callback) => unknown} */
     get: (id, callback) =>
-      call(callback, async (bucket) => {
+      calls.afterWrites(id, callback, async (bucket) => {
         const entry = await bucket.get(key(id))
         if (entry === null) return null
         const data = /** @type {Data} */ (entry.json())
@@ -71,12 +69,12 @@ function sessionMethods(store, settings) {
 
     /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
     set: (id, data, callback) =>
-      inTurn(id, callback, () => {
+      calls.write(id, callback, () => {
         // Before 11.2, Fastify's plugin accepts this store, but hides which sessions it has loaded.
         if (data?.encryptedSessionId !== undefined) {
           throw new Error('a slow request could undo a logout: use annulet/fastify-session')
         }
-        const [text, until] = [String(json(data)), lifetime.expiry(data.cookie)]
+        const [text, until] = [JSON.stringify(data), lifetime.expiry(data.cookie)]
         const expiresAtMs = lifetime.expiresAtMs(data.cookie)
         return async (bucket, mode) => {
           const stored = storedAs.get(data)
@@ -92,23 +90,22 @@ function sessionMethods(store, settings) {
         }
       }),
 
-    touch: toucher(settings, inTurn, storedAs),
+    touch: toucher(settings, storedAs),
 
     /** @type {(id: string, callback?: Callback) => unknown} */
     destroy: (id, callback) =>
-      inTurn(id, callback, () => async (bucket) => void (await bucket.delete(key(id)))),
+      calls.write(id, callback, () => async (bucket) => void (await bucket.delete(key(id)))),
   }
 }
 
 /**
  * @param {Settings} settings
- * @param {ReturnType<typeof orderedCaller>} inTurn
  * @param {WeakMap<Data, Stored | undefined>} storedAs
  * @returns {(id: string, data: Data, callback?: Callback) => unknown}
  */
-function toucher({ prefix, lifetime }, inTurn, storedAs) {
+function toucher({ calls, prefix, lifetime }, storedAs) {
   return (id, data, callback) =>
-    inTurn(id, callback, () => async (bucket) => {
+    calls.afterWrites(id, callback, async (bucket) => {
       const key = storedKey(prefix, id)
       const stored = storedAs.get(data)
       if (lifetime.isLazy && stored?.id === id) {
@@ -122,15 +119,15 @@ function toucher({ prefix, lifetime }, inTurn, storedAs) {
 }
 
 /** @param {Settings} settings */
-function namespaceMethods({ connection, prefix }) {
-  const call = caller(connection)
+function namespaceMethods({ calls, prefix }) {
   return {
     /** @type {(callback?: Callback) => unknown} */
-    clear: (callback) => call(callback, async (bucket) => void (await bucket.deletePrefix(prefix))),
+    clear: (callback) =>
+      calls.run(callback, async (bucket) => void (await bucket.deletePrefix(prefix))),
 
     /** @type {(callback?: Callback) => unknown} */
     all: (callback) =>
-      call(callback, async (bucket) => {
+      calls.run(callback, async (bucket) => {
         const all = []
         for await (const entry of bucket.scanEntries({ prefix })) {
           all.push([entry.key.toString().slice(prefix.length), entry.json()])
@@ -140,14 +137,14 @@ function namespaceMethods({ connection, prefix }) {
 
     /** @type {(callback?: Callback) => unknown} */
     length: (callback) =>
-      call(callback, async (bucket) => {
+      calls.run(callback, async (bucket) => {
         const scan = bucket.scan({ prefix })
         let count = 0
         while (!(await scan.next()).done) count += 1
         return count
       }),
 
-    close: () => connection.close(),
+    close: () => calls.close(),
   }
 }
 

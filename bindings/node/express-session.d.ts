@@ -28,7 +28,7 @@ export type SessionStore<Store> = Store &
  * Creates a store for express-session, whose module is the first argument.
  *
  * It needs a `strong` bucket. A slow request neither recreates a session that has ended, nor
- * restores a field that another request has removed or replaced.
+ * restores a value that another request has removed. Otherwise the later save wins.
  *
  * ```js
  * app.use(session({ store: sessionStore(session, { bucket: 'web' }), secret }))

@@ -2,8 +2,7 @@
 'use strict'
 // Sessions for @fastify/session. fastify-session.d.ts documents them.
 
-const { json } = require('./given.cjs')
-const { caller, orderedCaller, replace, sessionSettings } = require('./sessions.cjs')
+const { replace, sessionSettings } = require('./sessions.cjs')
 const { asObject, storedKey } = require('./store.cjs')
 
 /** @import { Bucket, Mode } from './index.js' */
@@ -58,11 +57,11 @@ function sessionPlugin(fastifySession, options = {}) {
   /** @type {(app: any, given: Record<string, any>) => Promise<void>} */
   const annuletSession = async (app, { rolling = true, ...given }) => {
     if (given.store) throw new TypeError('sessionPlugin has its own store: remove `store`')
-    const settings = settingsOf(rolling ? options : { ...options, renewEveryMs: 0 })
     const name = given.cookieName || COOKIE_NAME
     // Two plugins can have one secret, so the signature does not tie an ID to its cookie.
-    if (name !== COOKIE_NAME) settings.prefix += `${encodeURIComponent(name)}:`
-    app.addHook('onClose', () => settings.connection.close())
+    const scope = name === COOKIE_NAME ? '' : `${encodeURIComponent(name)}:`
+    const settings = settingsOf(rolling ? options : { ...options, renewEveryMs: 0 }, scope)
+    app.addHook('onClose', () => settings.calls.close())
     app.addHook('onSend', async (/** @type {any} */ request) => {
       if (!usingSession.has(request) || !needsSave(request, rolling, settings)) return
       try {
@@ -122,19 +121,18 @@ function sessionStore(options = {}) {
   return storeOf(settingsOf(options))
 }
 
-/** @param {SessionStoreOptions} options */
-function settingsOf(options) {
-  return sessionSettings('fastify-session', options, RENEW_EVERY_MS)
+/** @type {(options: SessionStoreOptions, scope?: string) => Settings} */
+function settingsOf(options, scope) {
+  return sessionSettings('fastify-session', options, RENEW_EVERY_MS, scope)
 }
 
 /** @param {Settings} settings */
 function storeOf(settings) {
-  const { connection, prefix } = settings
-  const [call, inTurn] = [caller(connection), orderedCaller(connection)]
+  const { calls, prefix } = settings
   return {
     /** @type {(id: string, callback?: Callback) => unknown} */
     get: (id, callback) =>
-      call(callback, async (bucket) => {
+      calls.afterWrites(id, callback, async (bucket) => {
         const entry = await bucket.get(storedKey(prefix, id))
         if (entry === null) return null
         const data = /** @type {Session} */ (entry.json())
@@ -150,7 +148,7 @@ function storeOf(settings) {
 
     /** @type {(id: string, session: Session, callback?: Callback) => unknown} */
     set: (id, session, callback) =>
-      inTurn(id, callback, () => {
+      calls.write(id, callback, () => {
         if (session.encryptedSessionId && !session.isPersisted) {
           throw new Error('annulet/fastify-session needs @fastify/session 11.2.2 or newer')
         }
@@ -159,15 +157,15 @@ function storeOf(settings) {
 
     /** @type {(id: string, generation: string, data: Session, callback?: Callback) => unknown} */
     compareAndSet: (id, generation, session, callback) =>
-      inTurn(id, callback, () => saving(id, session, generation, settings)),
+      calls.write(id, callback, () => saving(id, session, generation, settings)),
 
     /** @type {(id: string, callback?: Callback) => unknown} */
     destroy: (id, callback) =>
-      inTurn(id, callback, () => async (bucket) => {
+      calls.write(id, callback, () => async (bucket) => {
         await bucket.delete(storedKey(prefix, id))
       }),
 
-    close: () => connection.close(),
+    close: () => calls.close(),
   }
 }
 
@@ -182,7 +180,7 @@ function storeOf(settings) {
  */
 function saving(id, session, generation, { prefix, lifetime }) {
   const key = storedKey(prefix, id)
-  const text = String(json(session))
+  const text = JSON.stringify(session)
   const contents = contentsOf(JSON.parse(text))
   const cookie = cookieOf(session)
   const expiry = lifetime.expiry(cookie)

@@ -5,6 +5,7 @@
 const { isDeepStrictEqual } = require('node:util')
 const { reconcile } = require('./changes.cjs')
 const { AnnuletError } = require('./index.cjs')
+const { log } = require('./log.cjs')
 const { Connection, asObject, prefixOf, refuseInexact } = require('./store.cjs')
 
 /** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
@@ -23,15 +24,17 @@ const INTERVAL_SHARE_MAX = 0.1
  * @param {string} adapter The start of its keys.
  * @param {import('./express-session.js').SessionStoreOptions} options
  * @param {number} renewEveryMsDefault
+ * @param {string} scope The end of its keys' prefix.
  */
-function sessionSettings(adapter, options, renewEveryMsDefault) {
+function sessionSettings(adapter, options, renewEveryMsDefault, scope = '') {
   const { namespace, approximate, ttlMs = DAY_MS, ...others } = asObject(options)
   const { renewEveryMs = renewEveryMsDefault, ...rest } = others
   delete rest.userOf
   const lifetime = new Lifetime(ttlMs, renewEveryMs)
-  const prefix = prefixOf(adapter, namespace)
+  const start = prefixOf(adapter, namespace)
   const refusal = refuseInexact(approximate, 'a slow request can undo a logout')
-  return { prefix, lifetime, connection: new Connection(rest, () => prefix, refusal) }
+  const prefix = start + scope
+  return { prefix, lifetime, calls: new Calls(new Connection(rest, () => start, refusal), prefix) }
 }
 
 /** @type {(name: string, value: unknown, least: number) => number} */
@@ -110,8 +113,8 @@ class Lifetime {
 class Ended extends Error {}
 
 /**
- * Saves a session that exists, without undoing another request's changes. Only a strong bucket
- * checks and writes atomically.
+ * Saves a session that exists, without undoing a logout. Only a strong bucket checks and writes
+ * atomically.
  *
  * @param {string | Buffer} key
  * @param {string} text The session as JSON.
@@ -143,10 +146,11 @@ async function replace(key, text, seen, expiry, bucket, mode, isOurs = () => tru
   }
   try {
     const version = (await write())?.version
-    return written === text ? { version, text } : { text: seen.text }
+    return written === text ? { version, text } : { text }
   } catch (error) {
-    if (error instanceof Ended) return null
-    throw error
+    if (!(error instanceof Ended)) throw error
+    log([[true, "discarding a session's changes, because it has ended or has a new ID"]])
+    return null
   }
 }
 
@@ -161,37 +165,94 @@ function reconciled(loaded, stored, own) {
 
 /** @typedef {(bucket: Bucket, mode: Mode) => Promise<unknown>} Action */
 
-/** @param {InstanceType<typeof Connection>} connection */
-function caller(connection) {
-  /** @type {(callback: Callback | undefined, act: Action) => unknown} */
-  return (callback, act) =>
-    report(callback, connection.open().then(({ bucket, mode }) => act(bucket, mode)))
-}
-
 /**
- * Like `caller`, but the actions on one session run in the order of the calls.
+ * The stores of this process that are in use, by bucket and prefix.
  *
- * @param {InstanceType<typeof Connection>} connection
+ * @type {Map<string, { count: number, hasWarned: boolean }>}
  */
-function orderedCaller(connection) {
-  /** @type {Map<string, Promise<unknown>>} */
-  const last = new Map()
-  /** @type {(id: string, callback: Callback | undefined, prepare: () => Action) => unknown} */
-  return (id, callback, prepare) => {
-    const previous = last.get(id)
-    const run = async () => {
-      const act = prepare()
-      await previous
-      const { bucket, mode } = await connection.open()
-      return act(bucket, mode)
-    }
-    const result = run()
+const scopes = new Map()
+
+/** Runs the actions of one store, and passes their results to callbacks. */
+class Calls {
+  #connection
+  #prefix
+  /** @type {{ count: number } | undefined} */
+  #scope
+  /**
+   * The end of each session's last write, while one is unfinished.
+   *
+   * @type {Map<string, Promise<unknown>>}
+   */
+  #lastWrite = new Map()
+
+  /**
+   * @param {InstanceType<typeof Connection>} connection
+   * @param {string} prefix
+   */
+  constructor(connection, prefix) {
+    this.#connection = connection
+    this.#prefix = prefix
+  }
+
+  /** @type {(callback: Callback | undefined, act: Action) => unknown} */
+  run(callback, act) {
+    return report(callback, this.#act(act))
+  }
+
+  /**
+   * A framework can send a redirect before its save has finished, and the next page must see it.
+   *
+   * @type {(id: string, callback: Callback | undefined, act: Action) => unknown}
+   */
+  afterWrites(id, callback, act) {
+    return report(callback, this.#act(act, this.#lastWrite.get(id)))
+  }
+
+  /**
+   * The writes of one session run in the order of the calls. `prepare` runs at once.
+   *
+   * @type {(id: string, callback: Callback | undefined, prepare: () => Action) => unknown}
+   */
+  write(id, callback, prepare) {
+    const previous = this.#lastWrite.get(id)
+    const result = Promise.try(() => this.#act(prepare(), previous))
     const ended = Promise.allSettled([previous, result]).then(() => {
-      if (last.get(id) === ended) last.delete(id)
+      if (this.#lastWrite.get(id) === ended) this.#lastWrite.delete(id)
     })
-    last.set(id, ended)
+    this.#lastWrite.set(id, ended)
     return report(callback, result)
   }
+
+  close() {
+    if (this.#scope) this.#scope.count -= 1
+    this.#scope = { count: 0 }
+    return this.#connection.close()
+  }
+
+  /** @type {(act: Action, previous?: Promise<unknown>) => Promise<unknown>} */
+  async #act(act, previous) {
+    await previous
+    const { bucket, mode } = await this.#connection.open()
+    this.#scope ??= enterScope(bucket.name, this.#prefix)
+    return act(bucket, mode)
+  }
+}
+
+/** @type {(bucket: string, prefix: string) => { count: number }} */
+function enterScope(bucket, prefix) {
+  const name = `${bucket}/${prefix}`
+  const scope = scopes.get(name) ?? { count: 0, hasWarned: false }
+  scopes.set(name, scope)
+  scope.count += 1
+  // A refusal would break application factories.
+  if (scope.count > 1 && !scope.hasWarned) {
+    scope.hasWarned = true
+    const warning =
+      `two session stores share their sessions in bucket \`${bucket}\`, so the cookie of one ` +
+      'can log in to the other: if they serve different logins, give each its own `namespace`'
+    log([[true, warning]])
+  }
+  return scope
 }
 
 /**
@@ -210,4 +271,4 @@ function report(callback, result) {
   return undefined
 }
 
-module.exports = { caller, orderedCaller, replace, report, sessionSettings }
+module.exports = { replace, report, sessionSettings }

@@ -3,15 +3,17 @@
 //! This module needs the Cargo feature `tower-sessions`.
 
 mod changes;
+mod scopes;
 
 use crate::facade::prefix;
 use crate::{Bucket, Committed, Entry, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
 use changes::{Fields, reconcile};
+use scopes::Scope;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::OwnedMutexGuard;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{self, SessionStore};
@@ -22,8 +24,8 @@ use tower_sessions_core::session_store::{self, SessionStore};
 /// `Session::cycle_id`. A bucket whose group separator occurs in `session:` is refused.
 ///
 /// A slow request undoes no logout. `save` does not recreate a session that this store has loaded,
-/// created or deleted. If it would restore a field that another request has removed or replaced,
-/// only its own removals are stored. The saves of one session are applied in call order.
+/// created or deleted, and does not restore a value that another request has removed. Otherwise the
+/// later save wins. The saves of one session are applied in call order.
 ///
 /// A loaded record has the field `annulet.loaded` for that purpose. Do not wrap this store in a
 /// `CachingSessionStore`, which would give one request's copy of that field to others.
@@ -32,6 +34,8 @@ pub struct Store {
     bucket: Bucket,
     seen: Arc<Mutex<Seen>>,
     cookie_name: Arc<str>,
+    /// Set at the first use, when the cookie's name is final.
+    scope: Arc<OnceLock<Scope>>,
     is_approximate: bool,
 }
 
@@ -86,6 +90,7 @@ impl Store {
             bucket: bucket.uncached(),
             seen: Arc::default(),
             cookie_name: COOKIE_NAME.into(),
+            scope: Arc::default(),
             is_approximate: false,
         };
         store.with_circuit_breaker(true)
@@ -106,6 +111,7 @@ impl Store {
     #[must_use]
     pub fn with_cookie_name(mut self, name: &str) -> Self {
         self.cookie_name = name.into();
+        self.scope = Arc::default();
         self
     }
 
@@ -169,6 +175,8 @@ impl Store {
     }
 
     fn key(&self, id: Id) -> String {
+        let enter = || Scope::enter(self.bucket.name(), &self.cookie_name);
+        self.scope.get_or_init(enter);
         match &*self.cookie_name {
             COOKIE_NAME => format!("{KEY_PREFIX}{id}"),
             name => format!("{KEY_PREFIX}{id}.{name}"),
@@ -205,18 +213,21 @@ impl Store {
             } else {
                 bucket.put_with(key, value, &options).await?;
             }
-        } else if mode == Mode::Strong {
+            return Ok(());
+        }
+        if mode == Mode::Strong {
             let mut update = bucket.begin_update(key, &options).await?;
             while let Some(stored) = update.value().await? {
                 let value = encode(record, Some(&stored))?;
                 if let Committed::Done(_) = update.commit(Some(value)).await? {
-                    break;
+                    return Ok(());
                 }
             }
         } else if let Some(stored) = bucket.get(&key).await? {
             let value = encode(record, Some(&stored))?;
-            bucket.put_with(key, value, &options).await?;
+            return bucket.put_with(key, value, &options).await.map(drop);
         }
+        tracing::warn!("discarding a session's changes, because it has ended or has a new ID");
         Ok(())
     }
 }
@@ -284,7 +295,7 @@ fn encode(record: &Record, stored: Option<&Entry>) -> crate::Result<Bytes> {
         let mut stored: Fields = stored.json::<Record>()?.data.into_iter().collect();
         // A request that saves twice must not take its first save for another request's.
         if stored.remove(WRITER).as_ref() != Some(&loaded["request"]) {
-            fields = reconcile(original, &stored, &own);
+            fields = reconcile(original, stored, fields);
         }
     }
     if fields == own {

@@ -4,45 +4,30 @@ use serde_json::{Map, Value};
 
 pub(super) type Fields = Map<String, Value>;
 
-/// The request's own fields, with those that the other request has added. If that would undo a
-/// change, which may be a login or a logout, only the request's removals apply.
-pub(super) fn reconcile(loaded: &Fields, stored: &Fields, own: &Fields) -> Fields {
-    let mut result = stored.clone();
-    if undoes(loaded, stored, own) {
-        apply_removals(loaded, &mut result, own);
-    } else {
-        result.retain(|name, _| !loaded.contains_key(name));
-        result.extend(own.clone());
+/// The request's own fields, unless it has changed nothing. They are never merged. A loaded value
+/// that another request has removed stays so, because that may be a logout.
+pub(super) fn reconcile(loaded: &Fields, stored: Fields, mut own: Fields) -> Fields {
+    if own == *loaded {
+        return stored;
     }
-    result
+    keep_removals(loaded, &stored, &mut own);
+    own
 }
 
-fn undoes(loaded: &Fields, stored: &Fields, own: &Fields) -> bool {
-    loaded.iter().any(|(name, loaded)| {
-        let [stored, own] = [stored, own].map(|fields| fields.get(name).unwrap_or(&Value::Null));
-        if stored == loaded || stored == own {
-            return false;
+fn keep_removals(loaded: &Fields, stored: &Fields, own: &mut Fields) {
+    own.retain(|name, own| {
+        let Some(loaded) = loaded.get(name).filter(|loaded| !is_unset(loaded)) else {
+            return true;
+        };
+        // A new flash message survives the removal of the earlier ones.
+        if own.is_array() && own != loaded {
+            return true;
         }
-        match (loaded, stored, own) {
-            _ if own == loaded => true,
-            (Value::Object(loaded), Value::Object(stored), Value::Object(own)) => {
-                undoes(loaded, stored, own)
-            }
-            (Value::Object(_), _, Value::Object(_)) => true,
-            _ => is_unset(stored) && !is_unset(own),
-        }
-    })
-}
-
-fn apply_removals(loaded: &Fields, stored: &mut Fields, own: &Fields) {
-    stored.retain(|name, stored| {
-        match (loaded.get(name), stored, own.get(name)) {
-            (Some(_), _, None) => return false,
-            (Some(Value::Object(loaded)), Value::Object(stored), Some(Value::Object(own))) => {
-                apply_removals(loaded, stored, own);
-            }
-            (Some(loaded), stored, Some(own)) if is_unset(own) && !is_unset(loaded) => {
-                stored.clone_from(own);
+        match (loaded, stored.get(name), own) {
+            (_, None, _) => return false,
+            (_, Some(stored), own) if is_unset(stored) => own.clone_from(stored),
+            (Value::Object(loaded), Some(Value::Object(stored)), Value::Object(own)) => {
+                keep_removals(loaded, stored, own);
             }
             _ => {}
         }

@@ -9,33 +9,33 @@ import pickle
 from contextlib import suppress
 from typing import Any
 
+from ._lenient import LOG
+
 Fields = dict[str, Any]
 
 
 def reconcile(loaded: Fields, stored: Fields, own: Fields) -> Fields:
-    """The request's own fields, with those that the other request has added.
+    """The request's own fields, unless it has changed nothing. They are never merged.
 
-    If that would undo a change, which may be a login or a logout, only its removals apply.
+    A loaded value that another request has removed stays so, because that may be a logout.
     """
-    if undoes(loaded, stored, own):
-        return with_removals(loaded, stored, own)
-    return {name: value for name, value in stored.items() if name not in loaded} | own
+    return stored if is_same(own, loaded) else _without_removed(loaded, stored, own)
 
 
-def undoes(loaded: Fields, stored: Fields, own: Fields) -> bool:
-    """Whether `own` would restore a field that another request has removed or replaced."""
-    return any(_undoes(value, stored.get(name), own.get(name)) for name, value in loaded.items())
-
-
-def with_removals(loaded: Fields, stored: Fields, own: Fields) -> Fields:
-    """`stored` without the fields that the request has removed, or set to `None` or `False`."""
-    result = {name: value for name, value in stored.items() if name in own or name not in loaded}
-    for name in result.keys() & loaded.keys():
-        values = loaded[name], stored[name], own[name]
-        if all(type(value) is dict for value in values):
-            result[name] = with_removals(*values)
-        elif is_unset(own[name]) and not is_unset(loaded[name]):
-            result[name] = own[name]
+def _without_removed(loaded: Fields, stored: Fields, own: Fields) -> Fields:
+    result = own.copy()
+    for name in loaded.keys() & own.keys():
+        before, theirs, ours = loaded[name], stored.get(name), own[name]
+        if all(isinstance(value, dict) for value in (before, theirs, ours)):
+            result[name] = _without_removed(before, stored[name], ours)
+        elif is_unset(theirs) and not is_unset(before):
+            # A new flash message survives the removal of the earlier ones.
+            if isinstance(ours, list) and not is_same(ours, before):
+                continue
+            if name in stored:
+                result[name] = theirs
+            else:
+                del result[name]
     return result
 
 
@@ -56,11 +56,5 @@ def is_same(first: Any, second: Any) -> bool:
     return pickle.dumps(first) == pickle.dumps(second)
 
 
-def _undoes(loaded: object, stored: object, own: object) -> bool:
-    if is_same(stored, loaded) or is_same(stored, own):
-        return False
-    if is_same(own, loaded):
-        return True
-    if isinstance(loaded, dict) and isinstance(own, dict):
-        return not isinstance(stored, dict) or undoes(loaded, stored, own)
-    return is_unset(stored) and not is_unset(own)
+def log_discarded() -> None:
+    LOG.warning("discarding a session's changes, because it has ended or has a new ID")

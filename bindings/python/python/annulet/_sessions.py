@@ -1,47 +1,47 @@
-"""Sessions for Flask and Starlette, which have no call that marks a login.
+"""Sessions for Flask and Starlette: one record under one ID, which changes at a login.
 
-Any new value may be a login, so it is visible only to a new cookie, `ID.SECRET`. The record keeps
-what the earlier cookies see until shortly after a newer one is used, because a response can be lost
-and other requests can be on their way. A removal may be a logout, so it applies to all cookies.
-
-A session that has never had a second cookie is stored as its fields, and its cookie is the bare ID.
-Any other is a list of views, oldest first, each with only its differences from the last.
+Neither framework marks a login, so the application names the fields that identify its user.
 """
 
 from __future__ import annotations
 
 import re
-import secrets
-import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import wraps
-from hashlib import sha256
 from typing import Any
 
 from . import Entry
-from ._changes import Fields, is_same, is_unset, undoes, with_removals
+from ._changes import Fields, is_same, is_unset, log_discarded, reconcile
 from ._lenient import _OUTAGE, log_outage
 from ._lifetime import Lifetime
 from ._store import Store
+from ._views import view_of, with_fields
 
-# How long a cookie stays valid after the first use of a newer one, in seconds.
-_OVERLAP = 60
-# After so many seconds, a new cookie that the browser does not send counts as lost.
-_DELIVERY = 5
-# How many cookies of one session are valid at once.
-_VIEWS_MAX = 32
-_SECRET_BYTES = 16
 _COOKIE = re.compile(r"([\w-]+)(?:\.([\w-]+))?", re.ASCII)
 
 
-class Tracked(dict[str, Any]):
-    """Records whether a request has used its session, and whether it has cleared it."""
+def parse_user_fields(setting: str, names: object, example: str) -> tuple[str, ...]:
+    """`example` is the code that sets `setting`."""
+    if names is None:
+        raise TypeError(
+            f"{setting} is required, so that a login gets a new session ID: add {example}, with "
+            "the session's fields that identify the user. Use [] if the site has no logins, or "
+            "calls `regenerate` at each one"
+        )
+    found = tuple(names) if isinstance(names, Iterable) and not isinstance(names, str) else (names,)
+    if not all(isinstance(name, str) and name for name in found):
+        raise TypeError(f"{setting} must be a list of field names, as in {example}")
+    return tuple(map(str, found))
 
-    accessed = is_cleared = False
+
+class Tracked(dict[str, Any]):
+    """Records whether a request has used its session, and whether it has asked for a new ID."""
+
+    accessed = is_restarted = False
 
     def clear(self) -> None:
-        self.accessed = self.is_cleared = True
+        self.accessed = self.is_restarted = True
         super().clear()
 
 
@@ -68,205 +68,138 @@ class Sessions:
     store: Store
     # The key of an ID.
     key: Callable[[str], str]
+    new_id: Callable[[], str]
     dumps: Callable[[Any], bytes]
     loads: Callable[[bytes], Any]
-
-
-@dataclass(eq=False)
-class _View:
-    """What one cookie sees. The times are Unix times."""
-
-    # A hash of the cookie's secret, which keeps live cookies out of exports and backups.
-    digest: str
-    fields: Fields
-    issued_at: float = 0
-    ends_at: float | None = None
+    user_fields: tuple[str, ...]
 
 
 class StoredSession:
-    """A session as one request has last read or written it. A new one is stored under `id`."""
+    """A session as one request has last read or written it."""
 
-    def __init__(self, sessions: Sessions, new_id: str) -> None:
-        self.id = new_id
+    def __init__(self, sessions: Sessions) -> None:
+        # The ID of the next save. Setting another renews the session's ID.
+        self.id = sessions.new_id()
         self._sessions = sessions
-        self._secret = ""
-        self._entry: Entry | None = None
-        # The record's version and value. A new session has none.
+        # The ID of the record, with its version and value. A new session has none.
+        self._stored_id: str | None = None
         self._seen: tuple[str, bytes] | None = None
+        self._entry: Entry | None = None
         # Serializing the fields again can give other bytes than those that were read.
         self._unchanged = sessions.dumps({})
-        self._seen_at = time.time()
-        # Whether the cookie is in use for the first time, and whether the browser lacks it.
-        self._is_first_use = self._is_issued = False
+        # These apply only to a record with views.
+        self._secret, self._is_ending = "", False
 
     async def load(self, cookie: str) -> Fields:
         parts = _COOKIE.fullmatch(cookie)
         entry = parts and await self._sessions.store.get(self._sessions.key(parts[1]))
-        if not (parts and entry):
-            return {}
-        views = self._decode(entry.value)
-        view = _find(views, parts[2] or "")
-        if view is None:
+        view = parts and entry and view_of(self._sessions.loads(entry.value), parts[2] or "")
+        if not (parts and entry and view):
             return {}
         self.id, self._secret = parts.groups("")
-        self._entry, self._seen = entry, (entry.version, entry.value)
-        self._unchanged = self._sessions.dumps(view.fields)
-        self._is_first_use = any(older.ends_at is None for older in views[: views.index(view)])
+        self._stored_id, self._entry, self._seen = self.id, entry, (entry.version, entry.value)
+        self._unchanged, self._is_ending = self._sessions.dumps(view.fields), view.is_ending
         return view.fields
 
     def has_changed(self, fields: Fields) -> bool:
         return self._sessions.dumps(fields) != self._unchanged
 
     async def save(
-        self, session: Tracked, lifetime: Lifetime, *, may_renew: bool = True
+        self, session: Tracked, lifetime: Lifetime, *, may_extend: bool = True
     ) -> str | None:
         """Returns the cookie to set, or an empty one to delete it.
 
         `None` leaves the browser's cookie alone, which may be that of a newer login by now.
         """
-        store, key = self._sessions.store, self._sessions.key(self.id)
-        value = self._sessions.dumps(dict(session))
-        is_cleared, session.is_cleared = session.is_cleared, False
-        if self._seen is None:
-            ttl = lifetime.stored_ttl
-            version = await store.insert(key, value, ttl, "saving a session") if session else None
-            if version is None:
-                return None
-            self._seen, self._unchanged, self._is_issued = (version, value), value, True
-        elif not session and (is_cleared or await self._is_newest()):
-            await store.remove(key)
-            return ""
-        elif not session and not self._sessions.loads(self._unchanged):
-            return None
-        elif value != self._unchanged or is_cleared:
-            if not await self._write(value, is_cleared, lifetime.stored_ttl):
-                return None
-        elif not self._is_issued and not await self._renew(lifetime, may_renew):
+        value, ttl = self._sessions.dumps(dict(session)), lifetime.stored_ttl
+        is_restarted = session.is_restarted or self.id != self._stored_id
+        session.is_restarted = False
+        if value == self._unchanged and not is_restarted:
+            # An earlier save of this request may have gone into another response.
+            has_cookie = self._entry is None or (may_extend and await self._extend(lifetime))
+        elif not session:
+            has_existed = await self._remove()
+            self.id, self._stored_id = self._sessions.new_id(), None
+            return "" if has_existed else None
+        elif is_restarted:
+            has_cookie = await self._renew_id(value, ttl, is_login=True)
+        elif changes := self._user_changes(value):
+            is_login = any(is_unset(old) and not is_unset(new) for old, new in changes)
+            has_cookie = await self._renew_id(value, ttl, is_login=is_login)
+        else:
+            has_cookie = await self._replace(value, ttl)
+        if not has_cookie:
             return None
         return f"{self.id}.{self._secret}" if self._secret else self.id
 
-    async def _renew(self, lifetime: Lifetime, may_renew: bool) -> bool:
+    def _user_changes(self, value: bytes) -> list[tuple[Any, Any]]:
+        """The old and the new value of each user field that has changed."""
+        old, new = map(self._sessions.loads, (self._unchanged, value))
+        pairs = ((_at(old, path), _at(new, path)) for path in self._sessions.user_fields)
+        return [pair for pair in pairs if not is_same(*pair)]
+
+    async def _extend(self, lifetime: Lifetime) -> bool:
         """Returns whether to send the cookie again."""
         store, key = self._sessions.store, self._sessions.key(self.id)
         try:
-            if self._is_first_use:
-                ttl = lifetime.stored_ttl if may_renew else None
-                return await self._write(self._unchanged, False, ttl) and may_renew
-            if not (may_renew and await lifetime.renew(store, key, self._entry)):
-                return False
-            views = await self._read()
-            return bool(views) and self._rival(views) is None
+            return not self._is_ending and await lifetime.renew(store, key, self._entry)
         except _OUTAGE as error:
             # The page is right without it, and the next request tries again.
             log_outage("cannot renew a session", error)
             return False
 
-    async def _is_newest(self) -> bool:
-        return _find((await self._read())[-1:], self._secret) is not None
+    async def _remove(self) -> bool:
+        """Returns whether the record still existed."""
+        if self._stored_id is None:
+            return False
+        return await self._sessions.store.remove(self._sessions.key(self._stored_id))
 
-    async def _read(self) -> list[_View]:
-        entry = await self._sessions.store.get(self._sessions.key(self.id))
-        return self._decode(entry.value) if entry else []
+    async def _renew_id(self, value: bytes, ttl: float, *, is_login: bool) -> bool:
+        """Stores a new record first, so that a failure leaves the user logged in."""
+        store = self._sessions.store
+        new_id = self._sessions.new_id() if self.id == self._stored_id else self.id
+        version = await store.insert(self._sessions.key(new_id), value, ttl, "saving a session")
+        if version is None:
+            return False
+        was_valid = await self._remove() and not self._is_ending
+        if not (was_valid or is_login):
+            await store.remove(self._sessions.key(new_id))
+            log_discarded()
+            return False
+        self.id = self._stored_id = new_id
+        self._seen, self._entry, self._unchanged = (version, value), None, value
+        self._secret, self._is_ending = "", False
+        return True
 
-    async def _write(self, value: bytes, is_cleared: bool, ttl: float | None) -> bool:
-        """Returns whether the request's cookie is the one that the browser should have."""
+    async def _replace(self, value: bytes, ttl: float) -> bool:
         loads, dumps = self._sessions.loads, self._sessions.dumps
-        new_secret = secrets.token_urlsafe(_SECRET_BYTES)
-        loaded, own = loads(self._unchanged), loads(value)
-        # By bytes, because an object can equal its changed copy.
-        is_removal = not is_cleared and (
-            value == self._unchanged or dumps(with_removals(loaded, loaded, own)) == dumps(own)
-        )
-        is_stored, record = False, b""
+        written = b""
 
-        def change(old: bytes) -> bytes:
-            nonlocal is_stored, record
-            if not (views := self._decode(old)):
-                # Newer code has stored a class that this code lacks.
-                is_stored = False
-                return old
-            view, rival = _find(views, self._secret), self._rival(views)
-            # A new cookie must not see a rival's additions, so it would undo those too.
-            known = loaded if is_cleared or not rival else dict.fromkeys(rival.fields) | loaded
-            is_stored = not (rival and is_removal) and not any(
-                undoes(known, other.fields, own) for other in (view, rival) if other
-            )
-            for older in views[: views.index(view)] if view else ():
-                older.ends_at = older.ends_at or time.time() + _OVERLAP
-            for other in views:
-                other.fields = {} if is_cleared else _after_removals(loaded, other.fields, own)
-            if is_stored and not is_removal:
-                if len(views) >= _VIEWS_MAX:
-                    views.remove(next(other for other in views if other is not view))
-                views.append(_View(_digest(new_secret), own, time.time()))
-            record = self._encode(views)
-            return record
+        def change(old: bytes) -> bytes | None:
+            nonlocal written
+            view = view_of(record := loads(old), self._secret)
+            if view is None or view.is_ending:
+                return None
+            fields = reconcile(loads(self._unchanged), view.fields, loads(value))
+            written = dumps(with_fields(record, self._secret, fields))
+            return written
 
         key = self._sessions.key(self.id)
         version = await self._sessions.store.replace(key, change, ttl, self._seen)
-        if version is None or not is_stored:
+        if version is None:
+            log_discarded()
             return False
-        self._seen, self._unchanged, self._is_first_use = (version, record), value, False
-        if not is_removal:
-            self._secret, self._is_issued = new_secret, True
+        self._seen, self._entry, self._unchanged = (version, written), None, value
         return True
 
-    def _rival(self, views: list[_View]) -> _View | None:
-        """The view of a newer cookie that the browser may have."""
-        view = _find(views, self._secret)
-        if view is views[-1]:
-            return None
-        is_lost = view and not view.ends_at and self._seen_at > views[-1].issued_at + _DELIVERY
-        return None if is_lost else views[-1]
 
-    def _decode(self, value: bytes) -> list[_View]:
-        record = self._sessions.loads(value)
-        if not isinstance(record, list):
-            return [] if record is None else [_View(_digest(""), record)]
-        newest = record[-1]["fields"]
-        return [
-            _View(
-                view["digest"],
-                {name: newest[name] for name in view["shared"]} | view["fields"],
-                view["issued_at"],
-                view["ends_at"],
-            )
-            for view in record
-            if view["ends_at"] is None or time.time() < view["ends_at"]
-        ]
-
-    def _encode(self, views: list[_View]) -> bytes:
-        newest = views[-1].fields
-        if [view.digest for view in views] == [_digest("")]:
-            return self._sessions.dumps(newest)
-        record = []
-        for view in views[:-1]:
-            fields = view.fields
-            shared = [name for name in newest if name in fields]
-            shared = [name for name in shared if is_same(fields[name], newest[name])]
-            own = {name: value for name, value in fields.items() if name not in shared}
-            record.append(vars(view) | {"fields": own, "shared": shared})
-        return self._sessions.dumps([*record, vars(views[-1]) | {"shared": []}])
-
-
-def _after_removals(loaded: Fields, fields: Fields, own: Fields) -> Fields:
-    result = with_removals(loaded, fields, own)
-    if is_same(result, fields):
-        return fields
-    # Removing a flag such as `needs_mfa` for one user must not remove it for another.
-    return {name: value for name, value in result.items() if _agree(loaded.get(name), fields[name])}
-
-
-def _agree(loaded: object, other: object) -> bool:
-    if isinstance(loaded, dict) and isinstance(other, dict):
-        return all(_agree(loaded.get(name), value) for name, value in other.items())
-    return is_unset(loaded) or is_unset(other) or is_same(loaded, other)
-
-
-def _find(views: list[_View], secret: str) -> _View | None:
-    digest = _digest(secret)
-    return next((view for view in views if view.digest == digest), None)
-
-
-def _digest(secret: str) -> str:
-    return sha256(secret.encode()).hexdigest()
+def _at(value: Any, path: str) -> Any:
+    """The value at a path such as `user.id`. A value that has no such parts counts whole."""
+    name, _, rest = path.partition(".")
+    if not isinstance(value, Mapping):
+        value = getattr(value, name, value)
+    elif path in value:
+        return value[path]
+    else:
+        value = value.get(name)
+    return _at(value, rest) if rest else value

@@ -161,43 +161,43 @@ class Store:
     async def replace(
         self,
         key: str,
-        change: Callable[[bytes], bytes],
-        ttl: float | None,
+        change: Callable[[bytes], bytes | None],
+        ttl: float,
         seen: tuple[str, bytes] | None,
     ) -> str | None:
         """Changes a session, and returns its version, or `None` if it does not exist.
 
-        `seen` is the version and value that the caller has last seen. While they are current, no
-        read is needed. A `ttl` of `None` keeps the expiry time.
+        `change` returns `None` to treat the session as missing. `seen` is the version and value
+        that the caller has last seen. While they are current, no read is needed.
         """
 
         def change_existing(old: bytes | None) -> bytes:
-            if old is None:
+            if old is None or (new := change(old)) is None:
                 raise _Missing
-            return change(old)
+            return new
 
-        if ttl is not None and ttl <= 0:
+        if ttl <= 0:
             return "" if await self.remove(key) else None
-        bucket, stored_key, ttl = self._bucket(), self._key(key), ttl and max(ttl, _TTL_MIN)
-        if seen and seen[0] and ttl and self._connection.is_strong:
-            # The update below repeats any error that has another cause than the version.
-            with suppress(Conflict, InvalidInput):
-                put = bucket.put_if_version(stored_key, change(seen[1]), seen[0], ttl=ttl)
-                return (await put).version
-        if self._is_exact():
-            try:
-                update = bucket.update(stored_key, change_existing, ttl=ttl, keep_ttl=not ttl)
-                written = await _probe(update, has_fallback=self._is_approximate)
-                self._connection.is_strong = True
-                return None if written is None else written.version
-            except _Missing:
-                return None
-            except InvalidInput as error:
-                self._approximate_or_raise("saving a session", error)
-        if (entry := await self.get(key)) is None:
-            return None
-        await self._overwrite(entry, key, change(entry.value), ttl)
-        return ""
+        bucket, stored_key, ttl = self._bucket(), self._key(key), max(ttl, _TTL_MIN)
+        with suppress(_Missing):
+            if seen and seen[0] and self._connection.is_strong:
+                value = change_existing(seen[1])
+                # The update below repeats any error that has another cause than the version.
+                with suppress(Conflict, InvalidInput):
+                    put = bucket.put_if_version(stored_key, value, seen[0], ttl=ttl)
+                    return (await put).version
+            if self._is_exact():
+                try:
+                    update = bucket.update(stored_key, change_existing, ttl=ttl)
+                    written = await _probe(update, has_fallback=self._is_approximate)
+                    self._connection.is_strong = True
+                    return None if written is None else written.version
+                except InvalidInput as error:
+                    self._approximate_or_raise("saving a session", error)
+            entry = await self.get(key)
+            await self._put(key, change_existing(entry and entry.value), ttl)
+            return ""
+        return None
 
     async def touch(self, key: str, ttl: float) -> bool:
         if ttl <= 0:
@@ -322,15 +322,10 @@ class Store:
             count = _in_range(int(entry.value) + by, key)
         except ValueError:
             raise _not_integer(key) from None
-        await self._overwrite(entry, key, b"%d" % count, None)
-        return count
-
-    async def _overwrite(self, entry: Entry, key: str, value: bytes, ttl: float | None) -> None:
-        """Without a `ttl`, the value gets the entry's expiry time."""
-        expires_at = None if ttl else entry.expires_at
-        ttl = ttl or (float("inf") if expires_at is None else None)
-        put = self._bucket().put(self._key(key), value, ttl=ttl, expires_at=expires_at)
+        ttl = float("inf") if entry.expires_at is None else None
+        put = self._bucket().put(self._key(key), b"%d" % count, ttl=ttl, expires_at=entry.expires_at)
         self._refuse_siblings(await put)
+        return count
 
     async def _put(self, key: str, value: bytes, ttl: float) -> None:
         if ttl <= 0:

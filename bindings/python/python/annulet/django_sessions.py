@@ -22,7 +22,7 @@ from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperatio
 from django.utils.crypto import get_random_string
 
 from . import Entry
-from ._changes import reconcile
+from ._changes import log_discarded, reconcile
 from ._lenient import LOG
 from ._store import Store, finish
 from ._turns import async_turn, turn
@@ -37,7 +37,8 @@ class SessionStore(cache.SessionStore):
     # Read by `AnnuletCache.clear`.
     _survives_clear = True
 
-    # The session key that this object has last read or written, with its version and value.
+    # The session key that this object has last read or saved, and its contents then. The version
+    # is empty if the record differs from those.
     _seen: tuple[str | None, str, bytes] = (None, "", b"")
 
     # The base classes have these, but their type stubs do not.
@@ -143,10 +144,12 @@ class SessionStore(cache.SessionStore):
         elif session_key:
             seen = (seen_version, loaded) if is_loaded else None
             version = await store.replace(self._key(session_key), change, ttl, seen)
+        if version is None and must_create:
+            raise CreateError
         if version is None:
-            raise CreateError if must_create else UpdateError
-        if stored is value:
-            self._seen = (session_key, version, value)
+            log_discarded()
+            raise UpdateError
+        self._seen = (session_key, version if stored is value else "", value)
 
     async def _delete(self, store: Store, session_key: str | None) -> None:
         if session_key := self.session_key if session_key is None else session_key:

@@ -1,15 +1,19 @@
-"""Flask-Session, with logins that no earlier cookie sees, and logouts that no slow save undoes.
+"""Flask-Session, with a new ID at each login, and logouts that no slow save undoes.
 
-    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=AnnuletCache("annulet:///web"))
+    app.config["SESSION_CACHELIB"] = AnnuletCache("annulet:///web")
+    app.config["SESSION_USER_FIELDS"] = ["user"]
     Session(app)
 
-The settings are those of `flask_session.Session`, whose sessions it also reads.
+`SESSION_USER_FIELDS` names the fields that identify the user, and is optional with Flask-Login.
+The other settings are those of `flask_session.Session`, whose sessions it also reads.
 """
 
 from __future__ import annotations
 
+import sys
 from abc import ABC
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any, NoReturn
 
 import flask_session  # type: ignore[import-untyped]
@@ -24,12 +28,14 @@ from itsdangerous import BadSignature
 from . import Error
 from ._cookies import make_private
 from ._lifetime import Lifetime, seconds
-from ._sessions import Sessions, StoredSession, Tracked
+from ._sessions import Sessions, StoredSession, Tracked, parse_user_fields
 from ._store import finish
 from ._turns import turn
 from .cachelib import AnnuletCache
 
 __all__ = ["Session"]
+
+_FLASK_LOGIN_FIELD = "_user_id"
 
 
 class Session(flask_session.Session):  # type: ignore[misc]
@@ -43,12 +49,15 @@ class Session(flask_session.Session):  # type: ignore[misc]
                 'cannot store sessions in Annulet: set SESSION_TYPE to "cachelib" and '
                 "SESSION_CACHELIB to an annulet.cachelib.AnnuletCache"
             )
+        names = app.config.get("SESSION_USER_FIELDS", () if "flask_login" in sys.modules else None)
+        example = 'app.config["SESSION_USER_FIELDS"] = ["user"]'
+        user_fields = parse_user_fields("SESSION_USER_FIELDS", names, example)
         super().init_app(app)
         renew_every = seconds("SESSION_RENEW_EVERY", app.config.get("SESSION_RENEW_EVERY", 60))
         # Without this setting, requests do not extend a session, so its expiry stays exact.
         if not app.config["SESSION_REFRESH_EACH_REQUEST"]:
             renew_every = 0
-        app.session_interface = _Interface(app, renew_every)
+        app.session_interface = _Interface(app, renew_every, (*user_fields, _FLASK_LOGIN_FIELD))
 
 
 class _Session(Tracked, CacheLibSession):  # type: ignore[misc]
@@ -63,12 +72,15 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
     cache: AnnuletCache
     session_class = _Session
 
-    def __init__(self, app: Flask, renew_every: float) -> None:
+    def __init__(self, app: Flask, renew_every: float, user_fields: tuple[str, ...]) -> None:
         self.__dict__.update(vars(app.session_interface))
         self._app = app
         self._renew_every = renew_every
         store = self.cache._strict.with_key_start(self.key_prefix)
-        self._sessions = Sessions(store, self._get_store_id, self._dumps, self._loads)
+        new_id = partial(self._generate_sid, self.sid_length)
+        self._sessions = Sessions(
+            store, self._get_store_id, new_id, self._dumps, self._loads, user_fields
+        )
 
     def open_session(self, app: Flask, request: Request) -> Any:
         cookie = request.cookies.get(self.get_cookie_name(app), "")
@@ -76,7 +88,7 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
             cookie = self._unsign(app, cookie) if cookie and self.use_signer else cookie
         except BadSignature:
             cookie = ""
-        stored = StoredSession(self._sessions, self._generate_sid(self.sid_length))
+        stored = StoredSession(self._sessions)
         try:
             fields = finish(stored.load(cookie))
         except Error as error:
@@ -85,16 +97,21 @@ class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
         session._stored = stored
         return session
 
+    def regenerate(self, session: Any) -> None:
+        """Gives the session a new ID. Its old record is deleted once the new one is saved."""
+        if session:
+            session.sid, session.modified = self._sessions.new_id(), True
+
     def save_session(self, app: Flask, session: Any, response: Response) -> None:
         if isinstance(session, _Unreadable) or not (session.accessed or session.modified):
             return
         response.vary.add("Cookie")
-        # `regenerate` has deleted the session, and given it a new ID.
-        if session._stored is None or session._stored.id != session.sid:
-            session._stored = StoredSession(self._sessions, session.sid)
-        lifetime, may_renew = self._lifetime(app), self.should_set_storage(app, session)
-        with turn(session.sid):
-            cookie = finish(session._stored.save(session, lifetime, may_renew=may_renew))
+        stored = session._stored = session._stored or StoredSession(self._sessions)
+        lifetime, may_extend = self._lifetime(app), self.should_set_storage(app, session)
+        with turn(stored.id):
+            stored.id = session.sid
+            cookie = finish(stored.save(session, lifetime, may_extend=may_extend))
+            session.sid = stored.id
         if cookie is None:
             return
         name = self.get_cookie_name(app)

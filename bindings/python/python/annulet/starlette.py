@@ -1,17 +1,19 @@
 """Sessions and rate limits for Starlette and FastAPI. Neither blocks the event loop.
 
 app = FastAPI(dependencies=[Depends(RateLimit("annulet:///web", limit=100, window=60))])
-app.add_middleware(SessionMiddleware, url="annulet:///web")
+app.add_middleware(SessionMiddleware, url="annulet:///web", user_fields=["user"])
 """
 
 # Annotations are not postponed here, because FastAPI reads those of `RateLimit.__call__`.
 
+import json
 import math
 import secrets
 import sys
 import time
 from collections.abc import Callable, Iterable, MutableMapping
 from datetime import timedelta
+from functools import partial
 from hashlib import sha256
 from ipaddress import IPv6Address, IPv6Network
 from types import FrameType
@@ -24,16 +26,16 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from . import Error
-from ._codec import decode_json, encode_json
+from ._codec import _to_whole, decode_json
 from ._cookies import make_private
 from ._floods import Counters
 from ._lenient import _OUTAGE, log_outage
 from ._lifetime import Lifetime, seconds
-from ._sessions import Sessions, StoredSession, Tracked
+from ._sessions import Sessions, StoredSession, Tracked, parse_user_fields
 from ._store import Framework, Store
 from ._turns import async_turn
 
-__all__ = ["RateLimit", "SessionMiddleware"]
+__all__ = ["RateLimit", "Session", "SessionMiddleware"]
 
 _SESSIONS = Framework("starlette-session", RuntimeError, "approximate=True")
 _LIMITS = Framework("starlette-limit", RuntimeError, "approximate=True")
@@ -50,8 +52,10 @@ class SessionMiddleware:
 
     A session ends `ttl` after the last request that used it, or when it is empty. An unchanged
     session is renewed at most every `renew_every`, and can last that much longer. Without
-    `persistent`, the cookie ends when the browser closes. Every new value gets a new cookie, so no
-    earlier cookie sees a login, and `user_fields` has no effect.
+    `persistent`, the cookie ends when the browser closes.
+
+    `user_fields` is required. It names the fields that identify the user, or paths such as
+    `user.id`. A change of one of them gives the session a new ID, as `clear` and `regenerate` do.
 
     The other named arguments are those of Starlette's own middleware, and a cookie that is set over
     HTTPS is always `Secure`. `options` are those of `annulet.connect`.
@@ -63,10 +67,10 @@ class SessionMiddleware:
         /,
         url: str | None = None,
         *,
+        user_fields: str | Iterable[str] | None = None,
         ttl: float | timedelta = timedelta(days=14),
         renew_every: float | timedelta = 60,
         persistent: bool = True,
-        user_fields: str | Iterable[str] = (),
         key_prefix: str = "",
         session_cookie: str = "session",
         path: str = "/",
@@ -86,7 +90,9 @@ class SessionMiddleware:
             for name in _ADVICE.keys() & options:
                 raise TypeError(f"SessionMiddleware has no option `{name}`: {_ADVICE[name]}")
             store = Store(_SESSIONS, url, key_prefix, options, blocking=False)
-            self._sessions = Sessions(store, self._key, _dumps, decode_json)
+            names = parse_user_fields("user_fields", user_fields, 'user_fields=["user"]')
+            new_id = partial(secrets.token_urlsafe, _ID_BYTES)
+            self._sessions = Sessions(store, self._key, new_id, _dumps, decode_json, names)
             self._lifetime = Lifetime(seconds("ttl", ttl, 1), seconds("renew_every", renew_every))
             self._max_age = math.ceil(self._lifetime.stored_ttl) if persistent else None
             # Raises now for a name or an attribute that no cookie can have.
@@ -121,7 +127,7 @@ class SessionMiddleware:
                 share_scope()
                 try:
                     _adopt_replacement(session, scope)
-                    if isinstance(session, _Session) and session.accessed:
+                    if isinstance(session, Session) and session.accessed:
                         await self._finish(session, scope, message)
                 except _OUTAGE as error:
                     # The application's handlers cannot answer once it has begun a response.
@@ -133,20 +139,20 @@ class SessionMiddleware:
         try:
             await self.app(scope, receive, save_and_send)
         except _OUTAGE as error:
-            if has_started or isinstance(session, _Session) or scope["type"] != "http":
+            if has_started or isinstance(session, Session) or scope["type"] != "http":
                 raise
             await _unavailable(error)(scope, receive, send)
         finally:
             share_scope()
 
-    async def _load(self, connection: HTTPConnection) -> "_Session | _Unreadable":
-        stored = StoredSession(self._sessions, secrets.token_urlsafe(_ID_BYTES))
+    async def _load(self, connection: HTTPConnection) -> "Session | _Unreadable":
+        stored = StoredSession(self._sessions)
         try:
-            return _Session(await stored.load(connection.cookies.get(self._name, "")), stored)
+            return Session(await stored.load(connection.cookies.get(self._name, "")), stored)
         except _OUTAGE as error:
             return _Unreadable(error)
 
-    async def _finish(self, session: "_Session", scope: Scope, start: Message) -> None:
+    async def _finish(self, session: "Session", scope: Scope, start: Message) -> None:
         async with async_turn(session.stored.id):
             cookie = await session.stored.save(session, self._lifetime)
         start.setdefault("headers", [])
@@ -222,8 +228,8 @@ class RateLimit:
             raise HTTPException(429, headers={"Retry-After": str(wait)})
 
 
-class _Session(Tracked):
-    """The contents of a session, with the interface of Starlette's own."""
+class Session(Tracked):
+    """The type of `request.session`. It has the interface of Starlette's own, and `regenerate`."""
 
     _is_marked = False
 
@@ -238,6 +244,11 @@ class _Session(Tracked):
     @modified.setter
     def modified(self, value: bool) -> None:
         self._is_marked = value
+
+    def regenerate(self) -> None:
+        """Gives the session a new ID when it is saved, and keeps its contents."""
+        self.mark_modified()
+        self.is_restarted = True
 
     def mark_accessed(self) -> None:
         """`request.session` calls this in newer versions of Starlette."""
@@ -261,12 +272,14 @@ class _Unreadable(MutableMapping[str, Any]):
         raise self._error
 
     # FastAPI would report the error as one of encoding, if a route returned the session.
-    mark_accessed = mark_modified = _raise
+    mark_accessed = mark_modified = regenerate = _raise
     __getitem__ = __setitem__ = __delitem__ = __iter__ = __len__ = _raise
 
 
 def _dumps(record: object) -> bytes:
-    return encode_json(record).encode()
+    # Starlette's own sessions also take NaN and lone surrogates, which a visitor can supply.
+    text = json.dumps(record, ensure_ascii=False, separators=(",", ":"), default=_to_whole)
+    return text.encode(errors="backslashreplace")
 
 
 def _address(request: HTTPConnection) -> str:
@@ -280,7 +293,7 @@ def _address(request: HTTPConnection) -> str:
     return str(address.ipv4_mapped or address)
 
 
-def _adopt_replacement(session: _Session | _Unreadable, scope: Scope) -> None:
+def _adopt_replacement(session: Session | _Unreadable, scope: Scope) -> None:
     """Applies `request.scope["session"] = {}`, unless an inner session middleware has done that."""
     found, app = scope.get("session"), scope.get("app")
     if found is session or not (found is None or type(found) is dict):

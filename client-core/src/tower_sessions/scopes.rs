@@ -1,0 +1,39 @@
+//! Warns if two stores of a process share their sessions. A refusal would break application
+//! factories.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// By bucket and cookie name.
+static SCOPES: Mutex<BTreeMap<(String, String), Shared>> = Mutex::new(BTreeMap::new());
+
+/// Held by a store and its clones while they use the sessions of one bucket and cookie name.
+#[derive(Debug)]
+pub(super) struct Scope {
+    _holder: Arc<()>,
+}
+
+#[derive(Default)]
+struct Shared {
+    holders: Arc<()>,
+    has_warned: bool,
+}
+
+impl Scope {
+    pub(super) fn enter(bucket: &str, cookie_name: &str) -> Self {
+        let mut scopes = SCOPES.lock().unwrap_or_else(PoisonError::into_inner);
+        let shared = scopes.entry((bucket.into(), cookie_name.into()));
+        let shared = shared.or_default();
+        if Arc::strong_count(&shared.holders) > 1 && !shared.has_warned {
+            shared.has_warned = true;
+            tracing::warn!(
+                "two session stores share their sessions in bucket `{bucket}`, so the cookie of \
+                 one can log in to the other: if they serve different logins, pass each layer's \
+                 cookie name to its store's `with_cookie_name`"
+            );
+        }
+        Scope {
+            _holder: Arc::clone(&shared.holders),
+        }
+    }
+}
