@@ -9,6 +9,7 @@
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
+//! - `unsent`: writes that are dropped before their start
 //! - `breaker`: calls that fail fast in an outage; `near_cache`: gets served from memory
 //! - `gateway`: unstable calls that only the gateway makes
 //! - this file: the steps that these share
@@ -34,6 +35,7 @@ mod siblings;
 mod strong;
 pub(crate) mod text;
 mod touch;
+mod unsent;
 mod update;
 mod watch;
 
@@ -66,6 +68,7 @@ use route::Kind;
 pub use siblings::Merging;
 use std::sync::Arc;
 use std::time::Duration;
+use unsent::Unsent;
 pub use update::{Committed, Update};
 
 /// Failed attempts to settle a key of a full session after which an operation fails.
@@ -518,10 +521,11 @@ impl Bucket {
         let stamped = (mode == Mode::Lww && !is_strong).then(|| self.stamp(&start, options));
         let stamped = stamped.transpose()?;
         let load = (1, value.as_ref().map_or(0, Bytes::len));
+        let unsent = Unsent::new(self, stamped.map(|_| &start));
         let paced = self
             .pace_writes(&mut [&mut start], options.timeout, load)
-            .await;
-        let paced = paced.inspect_err(|_| self.withdraw(&start))?;
+            .await?;
+        unsent.start();
         let written = match stamped {
             Some(stamped) => {
                 let shared = self.client.shared();

@@ -204,11 +204,12 @@ where
     let cell = Arc::clone(&guard.cell);
     let parted = shared.register_batch(Arc::downgrade(&cell) as Weak<dyn Target>);
     let cancel = cancelled.for_each(move |number| {
+        let mut core = shared.core();
         let mut state = cell.lock();
         let mut out = Vec::new();
-        let effects = state.machine.cancel_part(number);
+        let effects = state.machine.cancel_part(&mut core, number);
         cell.apply_effects(&mut state, effects, &mut out);
-        drop(state);
+        drop((state, core));
         shared.carry_out(out);
         ready(())
     });
@@ -329,21 +330,21 @@ where
 {
     fn drop(&mut self) {
         let mut out = Vec::new();
-        let mut state = self.cell.lock();
         if self.over {
+            let mut state = self.cell.lock();
             // The caller's timer is gone, so background work needs its own wake-ups.
             state.armed_ms = u64::MAX;
             state.is_kept = false;
             self.cell
                 .apply_effects(&mut state, Effects::new(), &mut out);
         } else {
-            let questions = state.machine.cancel().into_iter();
+            let mut core = self.shared.core();
+            let questions = self.cell.lock().machine.cancel(&mut core).into_iter();
             out.extend(questions.map(|(node, attempt)| {
                 let target = Arc::clone(&self.cell) as Arc<dyn Target>;
                 Out::Cancel(node, attempt, target)
             }));
         }
-        drop(state);
         self.shared.carry_out(out);
     }
 }
@@ -420,14 +421,14 @@ mod tests {
             vec![Effect::Complete(Ok(()))]
         }
 
-        fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
             self.is_over = true;
             Vec::new()
         }
     }
 
     impl Parts for Pause {
-        fn cancel_part(&mut self, _: usize) -> Effects<()> {
+        fn cancel_part(&mut self, _: &mut Core, _: usize) -> Effects<()> {
             Effects::new()
         }
     }

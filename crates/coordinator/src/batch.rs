@@ -32,7 +32,7 @@ pub const PARTS_MAX: usize = 1 << 16;
 pub trait Parts: Coordinator {
     /// [Cancels](Coordinator::cancel) one part, whose result becomes a cancellation error. Has no
     /// effect on a part that already has its result.
-    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
+    fn cancel_part(&mut self, core: &mut Core, number: usize) -> Effects<Self::Done>;
 }
 
 /// Coordinators of one type, driven as one.
@@ -368,12 +368,12 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         self.call_each(is_behind, |part| part.on_closing(core, now))
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
         let mut questions = Vec::new();
         let mut none = Effects::new();
         for number in 0..self.parts.len() {
             self.call(number, &mut none, |part| {
-                let own = part.cancel().into_iter();
+                let own = part.cancel(core).into_iter();
                 questions.extend(own.map(|(node, attempt)| (node, of_part(attempt, number))));
                 Effects::new()
             });
@@ -386,12 +386,12 @@ impl<C: Coordinator> Coordinator for Batch<C> {
 }
 
 impl<C: Coordinator> Parts for Batch<C> {
-    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done> {
+    fn cancel_part(&mut self, core: &mut Core, number: usize) -> Effects<Self::Done> {
         let mut effects = Effects::new();
         if self.is_open(number) {
             let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
             self.call(number, &mut effects, |part| {
-                part.cancel().into_iter().map(cancel).collect()
+                part.cancel(core).into_iter().map(cancel).collect()
             });
             self.give(number, Err(Error::given_up()), &mut effects);
         }

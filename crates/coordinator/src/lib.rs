@@ -187,5 +187,5 @@ pub trait Coordinator {
 
     /// Stops sending, because the caller has gone. Returns the outstanding reads, which can be
     /// cancelled. Writes already sent are not recalled.
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)>;
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)>;
 }

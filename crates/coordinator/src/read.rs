@@ -632,7 +632,7 @@ impl<S: Replies> Coordinator for Reading<S> {
         expects || self.replicas.is_probe(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         let questions = self.questions().collect();
         self.completed = true;
         self.phase = Phase::Over;

@@ -521,7 +521,7 @@ impl Coordinator for ScanOperation {
         !self.completed && self.replicas.expects(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
         self.replicas.outstanding().collect()
     }

@@ -221,11 +221,11 @@ impl<L: Link> Coordinator for Sequence<L> {
         out
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
-        let mut questions = self.first.cancel();
+        let mut questions = self.first.cancel(core);
         if let Some(second) = &mut self.second {
-            questions.extend(second.cancel());
+            questions.extend(second.cancel(core));
         }
         questions
     }

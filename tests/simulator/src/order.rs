@@ -1,5 +1,6 @@
 //! Simulates clients that put, delete and get one key of an `lww` bucket at `quorum`, with the real
 //! coordinators and replica rules. Their clocks differ by up to 24 ms, and some messages are late.
+//! In half of the runs, some writes are cancelled.
 //!
 //! # Layout
 //! - this file: the scenarios, and the oracles
@@ -9,7 +10,7 @@
 //! |---|---|
 //! | `linearizable` | the history is linearizable, unless a replica fails during it |
 //! | `lost` | no read returns a write that had finished before another finished write began |
-//! | `own-order` | the last value is not one that a later write of its own client has followed |
+//! | `own-order` | the last value is not one that a later, finished write of its client has followed |
 //! | `available` | no call fails |
 
 mod clients;
@@ -26,6 +27,8 @@ pub type Violation = (&'static str, String);
 pub enum Scenario {
     /// Nothing.
     Healthy,
+    /// Its requests or its replies always take longer, as the clients know.
+    Lagging,
     /// It refuses connections from the start.
     Killed,
     /// It is silent from the start.
@@ -55,7 +58,7 @@ pub enum Fault {
 /// The first violation.
 pub fn run(seed: u64, scenario: Scenario, fault: Option<Fault>) -> Result<usize, Violation> {
     let replicas = match (seed % 6, scenario) {
-        (0, Scenario::Healthy | Scenario::Moving) => 2,
+        (0, Scenario::Healthy | Scenario::Lagging | Scenario::Moving) => 2,
         (1, _) => 5,
         (2, _) => 6,
         _ => 3,
@@ -72,7 +75,8 @@ pub fn run(seed: u64, scenario: Scenario, fault: Option<Fault>) -> Result<usize,
 
 /// The calls of a history are in the order in which they began, and the last one is a read.
 fn check_order(history: &[Operation]) -> Result<(), Violation> {
-    let precedes = |one: &Operation, other: &Operation| one.end_ns < Some(other.start_ns);
+    let precedes =
+        |one: &Operation, other: &Operation| one.end_ns.is_some_and(|end| end < other.start_ns);
     let writes = || history.iter().filter(|call| call.op != Op::Get);
     for (at, read) in history
         .iter()
@@ -89,7 +93,8 @@ fn check_order(history: &[Operation]) -> Result<(), Violation> {
             return Err(("lost", format!("{read} does not show {lost}")));
         }
         let mut following = writes().skip(shown.map_or(0, |at| at + 1));
-        let own = following.find(|write| source.is_some_and(|one| one.process == write.process));
+        let is_own = |write: &Operation| source.is_some_and(|one| one.process == write.process);
+        let own = following.find(|write| is_own(write) && write.end_ns.is_some());
         if let Some(own) = own.filter(|_| at + 1 == history.len()) {
             return Err(("own-order", format!("{read} does not show {own}")));
         }

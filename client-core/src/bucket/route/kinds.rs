@@ -2,6 +2,7 @@
 
 use super::Kind;
 use crate::bucket::pacing::Paced;
+use crate::bucket::unsent::Unsent;
 use crate::bucket::{Bucket, RawEntry, Stamped, siblings, written};
 use crate::driver::run::run_parts;
 use crate::net::host::Host;
@@ -233,19 +234,16 @@ impl Kind for WriteOptions {
         let load = (count, requests.iter().map(Self::written_bytes).sum());
         let (keys, values): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
         let mut begun = begin_writes(bucket, keys, self);
+        let unsent = Unsent::new(bucket, begun.iter().flatten().map(|(start, _)| start));
         let starts = begun.iter_mut().flatten().map(|(start, _)| start);
         let mut starts: Vec<_> = starts.collect();
         let paced = bucket.pace_writes(&mut starts, self.timeout, load);
         let (paced, gone) = wait_cancellable(paced, cancelled.as_mut(), &mut callback).await;
         let paced = match paced {
             Ok(paced) => paced,
-            Err(error) => {
-                for (start, _) in begun.iter().flatten() {
-                    bucket.withdraw(start);
-                }
-                return fail(count, &error, callback);
-            }
+            Err(error) => return fail(count, &error, callback),
         };
+        unsent.start();
         for index in gone {
             if let Ok((start, _)) = std::mem::replace(&mut begun[index], Err(Error::given_up())) {
                 bucket.withdraw(&start);

@@ -46,8 +46,8 @@ impl<C, T> Collected<C, T> {
 }
 
 impl<C: Parts<Done = ()>, T> Parts for Collected<C, T> {
-    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done> {
-        self.call(|batch| batch.cancel_part(number))
+    fn cancel_part(&mut self, core: &mut Core, number: usize) -> Effects<Self::Done> {
+        self.call(|batch| batch.cancel_part(core, number))
     }
 }
 
@@ -101,7 +101,7 @@ impl<C: Coordinator<Done = ()>, T> Coordinator for Collected<C, T> {
         self.call(|batch| batch.on_closing(core, now))
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        self.batch.cancel()
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
+        self.batch.cancel(core)
     }
 }

@@ -481,21 +481,21 @@ impl<R: BatchedRead> Coordinator for BatchRead<R> {
         self.open((node, attempt)).is_some() || self.parts.awaits(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
         let mut questions = self.give_up(|_| true);
-        questions.extend(self.parts.cancel());
+        questions.extend(self.parts.cancel(core));
         questions
     }
 }
 
 impl<R: BatchedRead> Parts for BatchRead<R> {
     /// A shared message is cancelled with the last of its keys.
-    fn cancel_part(&mut self, index: usize) -> Effects<()> {
+    fn cancel_part(&mut self, core: &mut Core, index: usize) -> Effects<()> {
         if !self.parts.is_open(index) {
             return Effects::new();
         }
         self.keys[index].state = State::Over;
-        let mut effects = self.parts.cancel_part(index);
+        let mut effects = self.parts.cancel_part(core, index);
         for number in &self.keys[index].questions {
             let question = &mut self.questions[*number as usize];
             let is_over = |(key, _): &(usize, usize)| matches!(self.keys[*key].state, State::Over);

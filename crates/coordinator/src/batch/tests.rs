@@ -211,11 +211,11 @@ where
                 self.agree(together, each);
             }
             Event::Cancel(number) => {
-                let together = self.many.cancel_part(number);
+                let together = self.many.cancel_part(&mut self.core, number);
                 let mut each = Vec::new();
                 if self.results.get(number).is_some_and(Option::is_none) {
-                    each = self.one(number, |part, _, _| {
-                        let questions = part.cancel().into_iter();
+                    each = self.one(number, |part, core, _| {
+                        let questions = part.cancel(core).into_iter();
                         let cancelled = questions.map(|(node, sent)| Effect::Cancel(node, sent));
                         cancelled
                             .chain([Effect::Complete(Err(Error::given_up()))])
@@ -342,7 +342,7 @@ fn cancelling_a_batch_drops_its_callback_immediately() {
     let mut many = Batch::new([Ok(read)].into_iter(), Box::new(callback));
     assert_eq!(many.start(&mut core, NOW).len(), 1);
     assert_eq!(
-        many.cancel().len(),
+        many.cancel(&mut core).len(),
         1,
         "the pending request should be cancelled"
     );
@@ -383,6 +383,6 @@ fn response_for_an_unknown_part_is_ignored() {
     let from = (annulet_protocol::ids::NodeId(1), stray);
     let effects = many.handle_response(&mut core, NOW, from, None, Err(not_sent()));
     assert!(effects.is_empty());
-    many.cancel();
+    many.cancel(&mut core);
     assert!(many.is_finished());
 }

@@ -246,14 +246,14 @@ impl Coordinator for BatchWrite {
         self.parts.on_closing(core, now)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        self.parts.cancel()
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
+        self.parts.cancel(core)
     }
 }
 
 impl Parts for BatchWrite {
-    fn cancel_part(&mut self, number: usize) -> Effects<()> {
-        self.parts.cancel_part(number)
+    fn cancel_part(&mut self, core: &mut Core, number: usize) -> Effects<()> {
+        self.parts.cancel_part(core, number)
     }
 }
 

@@ -422,7 +422,7 @@ impl WriteOperation {
             return;
         }
         if self.is_touch_evicted() {
-            self.cancel();
+            self.stop(core);
             return effects.push(Effect::Complete(Ok(WriteDone::default())));
         }
         let lost = |node| self.replicas.is(node, |state| state == ReplicaState::Lost);
@@ -435,7 +435,7 @@ impl WriteOperation {
         }
     }
 
-    /// Notes that the write has its result.
+    /// Notes that the write has its result, or was cancelled.
     fn end(&mut self, core: &mut Core, has_succeeded: bool) {
         self.completed = true;
         self.order.wake_ms = None;
@@ -451,17 +451,24 @@ impl WriteOperation {
         self.fail(core, self.ctx.advise(error), effects);
     }
 
-    /// Stops the operation and its background work. Sending more could falsify the reported
-    /// outcome.
-    fn fail(&mut self, core: &mut Core, error: Error, effects: &mut Effects<WriteDone>) {
-        let applied = self.uncertain || self.is_stored();
+    /// Stops the operation and its background work. Returns whether it had no result yet.
+    fn stop(&mut self, core: &mut Core) -> bool {
         self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
         (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
-        if self.completed {
+        let is_open = !self.completed;
+        if is_open {
+            self.end(core, false);
+        }
+        is_open
+    }
+
+    /// It stops, because sending more could falsify the reported outcome.
+    fn fail(&mut self, core: &mut Core, error: Error, effects: &mut Effects<WriteDone>) {
+        let applied = self.uncertain || self.is_stored();
+        if !self.stop(core) {
             return;
         }
-        self.end(core, false);
         let outcome = if applied {
             Outcome::Unknown
         } else {
@@ -684,11 +691,8 @@ impl Coordinator for WriteOperation {
         effects
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        self.completed = true;
-        self.replicas.restart([]);
-        self.fallbacks = Fallbacks::default();
-        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
+        self.stop(core);
         Vec::new()
     }
 }

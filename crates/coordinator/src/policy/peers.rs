@@ -39,10 +39,6 @@ const OWN_FULL: u64 = 64;
 const MUCH: u32 = 3;
 /// A peer is unresponsive once a reply is late by this much.
 pub(crate) const UNRESPONSIVE_US: u64 = 200_000;
-/// How much one sample can raise a peer's least latency.
-const LEAST_RISE_US: u64 = 1_000;
-/// A peer lags if its least latency is this much above twice that of another.
-const LAG_US: u64 = 8_000;
 
 /// The latency, load and failure state of each node, as this client has observed them.
 #[derive(Clone, Debug, Default)]
@@ -100,8 +96,6 @@ struct Times {
     us: u64,
     /// When it last answered.
     at_ms: u64,
-    /// The lower envelope of the samples. It falls at once, and rises slowly.
-    least_us: u64,
     /// When the oldest request since then was sent.
     asked_ms: Option<u64>,
 }
@@ -148,7 +142,6 @@ impl Peers {
             took_us
         };
         times.at_ms = now_ms;
-        times.least_us = took_us.min(times.least_us + LEAST_RISE_US);
     }
 
     /// Notes an answer of any kind, and the load that the peer reports.
@@ -303,13 +296,6 @@ impl Peers {
         let score = |node| self.peers.get(&node).map(|peer| peer.score(side, now_ms));
         let scores = score(node).zip(score(other));
         scores.is_some_and(|(score, other)| score.is_much_worse(other))
-    }
-
-    /// Whether all of a peer's recent writes were much slower than another's. One late reply does
-    /// not count.
-    pub fn lags(&self, node: NodeId, other: NodeId) -> bool {
-        let least_us = |node| self.peers.get(&node).map_or(0, |peer| peer.writes.least_us);
-        least_us(node) > 2 * least_us(other) + LAG_US
     }
 
     /// Records that a peer has no space for hints.

@@ -359,7 +359,7 @@ fn expired_value_is_hidden_but_still_repaired() {
 fn cancelled_read_sends_nothing_more_and_has_no_result() {
     let mut rig = get(Level::Quorum);
     let nodes = asked(&rig);
-    let mut cancelled = rig.machine.cancel();
+    let mut cancelled = rig.machine.cancel(&mut rig.core);
     cancelled.sort_unstable_by_key(|(_, attempt)| *attempt);
     let sent = rig.sent.iter().map(|send| (send.node, send.attempt));
     assert_eq!(cancelled, sent.collect::<Vec<_>>());

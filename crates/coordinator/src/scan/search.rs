@@ -206,7 +206,7 @@ impl Coordinator for SearchOperation {
         !self.completed && self.replicas.expects(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
         self.replicas.outstanding().collect()
     }

@@ -510,7 +510,7 @@ impl Coordinator for AssignDotOperation {
         !self.completed && self.assigners.expects(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
         self.assigners.restart([]);
         Vec::new()

@@ -95,8 +95,8 @@ impl BatchedRead for StrongOperation {
         self.handle_response(core, now, from, None, Ok(answer))
     }
 
-    fn check(&mut self, _: &mut Core, _: Now) -> Effects<StrongDone> {
-        self.cancel();
+    fn check(&mut self, core: &mut Core, _: Now) -> Effects<StrongDone> {
+        self.cancel(core);
         Effects::new()
     }
 }

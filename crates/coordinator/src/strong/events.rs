@@ -192,7 +192,7 @@ impl Coordinator for StrongOperation {
         effects
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         let queued = std::mem::take(&mut self.queue_state).outstanding();
         let looks = self.looks().chain(queued).collect();
         self.completed = true;

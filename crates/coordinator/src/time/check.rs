@@ -173,7 +173,7 @@ impl Coordinator for TimeCheck {
         self.awaited.contains(&node)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
         // The replies still serve the next caller.
         self.until_ms = None;
         Vec::new()

@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use smallvec::SmallVec;
 use std::collections::hash_map::Entry;
 
-/// The keys of cancelled writes are swept only above this many keys.
+/// The keys of writes that were dropped before their start are swept only above this many keys.
 const SWEEP_KEYS_MIN: usize = 4_096;
 /// The longest time from a write's timestamp to its start: in the pacer, and then for admission.
 const UNSENT_MS_MAX: u64 = 2 * BUDGET_MS_MAX as u64;
@@ -76,7 +76,7 @@ impl OwnWrites {
         }
     }
 
-    /// A write has its result, or will never be sent.
+    /// A write has its result, was cancelled, or will never be sent.
     pub(crate) fn end(&mut self, key: KeyId, sequence: u64, has_succeeded: bool) {
         let Entry::Occupied(mut entry) = self.keys.entry(key) else {
             return;
@@ -107,7 +107,7 @@ impl OwnWrites {
 }
 
 impl Writes {
-    /// After this time, all of them have ended or were cancelled.
+    /// After this time, all of them have ended or were dropped.
     fn end_ms(&self) -> u64 {
         let has_unsent = self.unfinished.last().is_some_and(|last| *last > self.sent);
         self.until_ms + u64::from(has_unsent) * UNSENT_MS_MAX
@@ -126,7 +126,7 @@ mod tests {
         for number in 1..100_000 {
             own.add(KeyId(number), number, number);
             own.send(KeyId(number), number, number + 100);
-            // The others are cancelled.
+            // The others are dropped.
             if number % 2 == 0 {
                 own.end(KeyId(number), number, number % 4 == 0);
             }

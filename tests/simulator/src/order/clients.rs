@@ -25,6 +25,8 @@ const CLIENTS: u8 = 3;
 const CALLS: usize = 40;
 /// The longest delays of a message, in microseconds. Each is equally likely.
 const DELAYS_US: [u64; 8] = [300, 300, 300, 300, 1_000, 1_000, 8_000, 40_000];
+/// What a lagging replica adds to its requests and to its replies, in microseconds.
+const LAGS_US: [(u64, u64); 4] = [(0, 12_000), (12_000, 0), (0, 60_000), (30_000, 30_000)];
 
 enum Machine {
     Read(Box<ReadOperation>),
@@ -49,6 +51,8 @@ enum Event {
     Response(usize, (NodeId, Attempt), Response, (Side, u64)),
     View(usize),
     Timer(usize),
+    /// A write's caller gives up, unless it has its result.
+    Cancel(usize),
     Move,
 }
 
@@ -60,6 +64,10 @@ pub(super) struct World {
     scenario: Scenario,
     /// When the last replica dies, or begins to move.
     change_us: u64,
+    /// An element of [`LAGS_US`], or none.
+    lag_us: (u64, u64),
+    /// The share of the writes that are cancelled.
+    cancelled_share: f64,
     cluster: Cluster,
     /// Each with the error of its clock.
     clients: Vec<(Core, u64)>,
@@ -75,12 +83,20 @@ impl World {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let cluster = Cluster::new(seed, replicas, fault);
         let skew_us_max = *[0, 2_000, 24_000].choose(&mut rng).expect("not empty");
+        let lag_us = LAGS_US.choose(&mut rng).copied();
+        let lag_us = lag_us.filter(|_| scenario == Scenario::Lagging);
         let client = |id| {
-            let core = Core::new(
+            let mut core = Core::new(
                 Incarnation([id; 16]),
                 Arc::clone(&cluster.view),
                 Home::default(),
             );
+            for side in [Side::Read, Side::Write].repeat(100) {
+                if let Some((there_us, back_us)) = lag_us {
+                    core.peers
+                        .record_time(side, cluster.last, START_US / 1_000, there_us + back_us);
+                }
+            }
             (core, rng.random_range(0..=skew_us_max))
         };
         Self {
@@ -90,6 +106,8 @@ impl World {
             now_us: START_US,
             scenario,
             change_us: START_US + rng.random_range(0..60_000),
+            lag_us: lag_us.unwrap_or_default(),
+            cancelled_share: if rng.random() { 0.3 } else { 0.0 },
             rng,
             cluster,
             machines: Vec::new(),
@@ -140,6 +158,7 @@ impl World {
                     self.step(call, Input::Timer)?;
                 }
                 Event::Timer(_) => {}
+                Event::Cancel(call) => self.cancel(call),
                 Event::Move => self.cluster.begin_move(),
             }
         }
@@ -180,12 +199,28 @@ impl World {
             end_ns: None,
             outcome: Outcome::Unknown,
         });
-        self.step(self.history.len() - 1, Input::Start)
+        let call = self.history.len() - 1;
+        if is_write && self.rng.random_bool(self.cancelled_share) {
+            self.send(Event::Cancel(call));
+        }
+        self.step(call, Input::Start)
+    }
+
+    /// The write's outcome stays unknown.
+    fn cancel(&mut self, call: usize) {
+        let client = self.history[call].process as usize;
+        if let (Machine::Write(write, _), wake_ms) = &mut self.machines[call]
+            && self.history[call].end_ns.is_none()
+        {
+            write.cancel(&mut self.clients[client].0);
+            *wake_ms = None;
+            self.schedule(self.now_us + 10, Event::Call(client));
+        }
     }
 
     fn serve(&mut self, call: usize, send: Outgoing, sent_us: u64) {
         let is_faulty = match self.scenario {
-            Scenario::Healthy | Scenario::Moving => false,
+            Scenario::Healthy | Scenario::Lagging | Scenario::Moving => false,
             Scenario::Killed | Scenario::Frozen => true,
             Scenario::Dying => self.now_us >= self.change_us,
             Scenario::Cut => self.history[call].process == 0,
@@ -203,7 +238,7 @@ impl World {
             true if self.scenario == Scenario::Killed => Err(SendFailure::NotSent("down".into())),
             true => return,
         };
-        let at_us = self.now_us + self.delay_us();
+        let at_us = self.now_us + self.delay_us() + self.lag_us(send.node).1;
         let is_dead = self.scenario == Scenario::Dying && at_us >= self.change_us;
         if !is_dead || send.node != self.cluster.last {
             let from = (send.node, send.attempt);
@@ -257,7 +292,10 @@ impl World {
     ) -> Result<(), Violation> {
         for effect in effects {
             match effect {
-                Effect::Send(send) => self.send(Event::Request(call, send, self.now_us)),
+                Effect::Send(send) => {
+                    let at_us = self.now_us + self.delay_us() + self.lag_us(send.node).0;
+                    self.schedule(at_us, Event::Request(call, send, self.now_us));
+                }
                 Effect::NeedView(_) => self.send(Event::View(call)),
                 Effect::Cancel(..) => {}
                 Effect::Complete(result) => {
@@ -280,6 +318,14 @@ impl World {
             ..Now::new(self.now_us / 1_000, wall_us / 1_000)
         };
         (core, now)
+    }
+
+    fn lag_us(&self, node: NodeId) -> (u64, u64) {
+        if node == self.cluster.last {
+            self.lag_us
+        } else {
+            (0, 0)
+        }
     }
 
     fn delay_us(&mut self) -> u64 {

@@ -352,7 +352,7 @@ impl<C: Parts<Done = ()>, T> Coordinator for Batched<C, T> {
         }
         let mut effects = self.batch.handle_response(core, now, from, epoch, response);
         if let Some(index) = self.to_cancel.take() {
-            effects.extend(self.batch.cancel_part(index));
+            effects.extend(self.batch.cancel_part(core, index));
         }
         self.own(effects)
     }
@@ -383,8 +383,8 @@ impl<C: Parts<Done = ()>, T> Coordinator for Batched<C, T> {
         self.batch.awaits(node, attempt)
     }
 
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
         self.to_cancel = None;
-        self.batch.cancel()
+        self.batch.cancel(core)
     }
 }

@@ -220,7 +220,7 @@ impl Client {
     pub(crate) fn cancel(&mut self, op: u64) {
         if let Some(running) = self.operations.get_mut(&op) {
             running.cancelled = true;
-            running.machine.cancel();
+            running.machine.cancel(&mut self.core);
             self.look(op);
         }
     }

@@ -134,7 +134,7 @@ impl Machine {
     }
 
     /// Returns the outstanding requests. Nodes still answer them, but the answers are ignored.
-    pub(crate) fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        with!(self, it => it.cancel(), unchanged)
+    pub(crate) fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
+        with!(self, it => it.cancel(core), unchanged)
     }
 }

@@ -20,6 +20,11 @@ fn histories_are_linearizable_in_a_healthy_cluster_and_during_a_move() {
 }
 
 #[test]
+fn histories_are_linearizable_beside_a_replica_that_always_lags() {
+    check(&[Scenario::Lagging]);
+}
+
+#[test]
 fn histories_are_linearizable_with_a_node_down() {
     check(&[Scenario::Killed, Scenario::Frozen]);
 }

@@ -417,7 +417,7 @@ fn cancelled_batch_awaits_and_sends_nothing_more() {
     let mut rig = gather(ranked(core()), Level::Quorum, keys(2));
     let sent: Vec<_> = rig.sent.iter().map(|s| (s.node, s.attempt)).collect();
     assert!(sent.iter().all(|(n, a)| rig.machine.awaits(*n, *a)));
-    assert_eq!(rig.machine.cancel(), sent);
+    assert_eq!(rig.machine.cancel(&mut rig.core), sent);
     assert!(!sent.iter().any(|(n, a)| rig.machine.awaits(*n, *a)));
     rig.respond(1, 1, Err(unanswered()));
     assert!(rig.machine.is_finished() && rig.done.is_none());
@@ -430,7 +430,7 @@ fn request_is_cancelled_with_the_last_of_its_keys() {
     let [first, second] = [0, 1].map(|at| (rig.sent[at].node, rig.sent[at].attempt));
     for (place, _) in rig.machine.batch.questions[0].keys.clone() {
         assert!(rig.machine.awaits(first.0, first.1) && rig.cancelled.is_empty());
-        let effects = rig.machine.cancel_part(place);
+        let effects = rig.machine.cancel_part(&mut rig.core, place);
         rig.take(effects);
     }
     assert_eq!(rig.cancelled, [first]);
@@ -493,7 +493,7 @@ proptest! {
         }
         let is_open = rig.machine.batch.parts.is_open(place);
         let sent = rig.sent.len();
-        let effects = rig.machine.cancel_part(place);
+        let effects = rig.machine.cancel_part(&mut rig.core, place);
         rig.take(effects);
         serve_from(&mut rig, &servers, first.len());
         let mut expected: Vec<_> = results(&whole).into_iter().map(Result::ok).collect();

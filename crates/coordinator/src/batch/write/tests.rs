@@ -214,7 +214,7 @@ fn batch_message_is_awaited_until_its_last_write_is_cancelled() {
     let attempt = rig.sent[0].attempt;
     assert!(!rig.machine.awaits(NodeId(4), attempt));
     for (place, is_awaited) in [(0, true), (1, false)] {
-        rig.machine.cancel_part(place);
+        rig.machine.cancel_part(&mut rig.core, place);
         assert_eq!(rig.machine.awaits(node, attempt), is_awaited);
     }
 }

@@ -221,7 +221,7 @@ fn new_view_restarts_the_current_phase() {
 #[test]
 fn a_cancelled_touch_sends_nothing_more() {
     let mut rig = found();
-    rig.machine.cancel();
+    rig.machine.cancel(&mut rig.core);
     rig.answer(1, LACKING);
     rig.pass(TIMEOUT_MS);
     assert_eq!((rig.sent.len(), rig.done.is_none()), (5, true));

@@ -5,8 +5,8 @@
 //!
 //! - If a majority has, the write is above every one that had finished before it. It succeeds.
 //! - If a majority never will, no quorum read can have returned it. It is stamped again.
-//! - Until the replies decide, it waits, but not for a replica that is down or always slow. In
-//!   doubt it is stamped again, which loses no write.
+//! - Until the replies decide, it waits, but not for a replica that is down. In doubt it is stamped
+//!   again, which loses no write.
 //!
 //! If a replica does not know, [`restamp`](super::restamp) decides from the timestamps.
 
@@ -165,8 +165,7 @@ impl WriteOperation {
         };
         let is_over = matches!(replica.state, ReplicaState::Done | ReplicaState::Lost);
         let is_down = replica.was_down && replied().all(|other| !other.was_down);
-        let lags = !core.is_far(node) && replied().all(|other| core.peers.lags(node, other.node));
-        if is_over || replica.absent || is_down || lags {
+        if is_over || replica.absent || is_down {
             return None;
         }
         let average_us = core.peers.average_us(Side::Write, node, now.mono_ms);

@@ -313,7 +313,7 @@ fn superseding_version_is_reported_and_advances_the_clock() {
 #[test]
 fn cancelled_write_sends_nothing_and_returns_no_result() {
     let mut rig = put(Level::Quorum);
-    rig.machine.cancel();
+    rig.machine.cancel(&mut rig.core);
     rig.respond(1, 1, Err(unanswered()));
     rig.answer(2, WRITTEN);
     rig.pass(2 * TIMEOUT_MS);

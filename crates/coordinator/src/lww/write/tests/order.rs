@@ -51,7 +51,7 @@ fn the_third_replica_decides_between_two_that_differ() {
 }
 
 #[test]
-fn a_replica_is_not_awaited_for_long_nor_at_all_if_it_is_down_or_always_slow() {
+fn a_replica_is_not_awaited_for_long_nor_at_all_if_it_is_down() {
     let mut rig = undecided(core());
     rig.pass(200);
     assert!(is_restamped(&rig));
@@ -65,8 +65,8 @@ fn a_replica_is_not_awaited_for_long_nor_at_all_if_it_is_down_or_always_slow() {
         }
         is_restamped(&undecided(core))
     };
-    assert!(with(&[3], 0) && with(&[], 20));
-    assert!(!with(&[2, 3], 0) && !with(&[], 3));
+    assert!(with(&[3], 0));
+    assert!(!with(&[2, 3], 0) && !with(&[], 20));
 }
 
 #[test]
@@ -114,6 +114,17 @@ fn a_write_waits_for_the_result_of_a_later_one_of_its_client() {
             (succeeds, !succeeds)
         );
     }
+}
+
+#[test]
+fn a_write_does_not_wait_for_a_later_one_that_was_cancelled() {
+    let mut rig = put(Level::Quorum);
+    let mut later = later_put(&mut rig);
+    later.start(&mut rig.core, NOW);
+    (1..=2).for_each(|node| rig.answer(node, higher(5, false)));
+    later.cancel(&mut rig.core);
+    rig.pass(3);
+    assert!(is_restamped(&rig));
 }
 
 #[test]
