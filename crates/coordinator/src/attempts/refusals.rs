@@ -86,6 +86,13 @@ impl Replicas {
         self.list.iter().any(|replica| replica.refusal().is_some())
     }
 
+    /// Whether a replica has refused the operation for a quota. A fallback might accept it, because
+    /// only a group's replicas know its size.
+    pub fn is_over_quota(&self) -> bool {
+        let refuses = |replica: &Replica| replica.refusal() == Some(Scope::Request);
+        self.quota.is_some() && self.list.iter().any(refuses)
+    }
+
     /// Whether the refusals explain a failure better than the unreachable replicas do.
     pub(super) fn is_refusal_the_cause(&self) -> bool {
         self.is_refused_without(|replica| replica.is_unreachable)

@@ -8,7 +8,8 @@
 //!
 //! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
 //! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
-//! so hints are stored before the write succeeds.
+//! so hints are stored before the write succeeds. A put's first hint waits for the other replicas,
+//! which may refuse it for a quota.
 //!
 //! At a local level, the replicas of other regions are left to `forward`.
 //!
@@ -30,7 +31,7 @@ use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source, Written};
-use annulet_protocol::record::{Expiry, Head, Origin, Record, Version};
+use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record, Version};
 use annulet_protocol::siblings::Dot;
 use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::view::View;
@@ -250,7 +251,7 @@ impl WriteOperation {
         let failed = self.completed && !self.is_stored();
         let early = self.is_available() || fault!(core, HintsCounted);
         let kept = !matches!(self.change, Change::Touch(_));
-        if !kept || failed || !self.completed && !early {
+        if !kept || failed || !self.completed && !early || self.may_exceed_quota() {
             return;
         }
         let missing: Missing = self
@@ -275,6 +276,15 @@ impl WriteOperation {
                 self.send_hint(holder, replica, now, effects);
             }
         }
+    }
+
+    /// Whether a replica has refused this put for a quota, or still may, and no node has stored it.
+    fn may_exceed_quota(&self) -> bool {
+        let is_put = matches!(&self.change, Change::Record(one) if one.head.kind == Kind::Value);
+        let may_refuse = |one: &Replica| one.tries == 1 && self.replicas.is_prompt(one.node);
+        is_put
+            && self.lacks_first_copy()
+            && (self.replicas.is_over_quota() || self.replicas.iter().any(may_refuse))
     }
 
     fn send_hint(

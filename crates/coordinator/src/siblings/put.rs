@@ -257,7 +257,8 @@ impl AssignDotOperation {
         if self.completed || self.assigners.any_counts() {
             return;
         }
-        if self.is_available() && self.assigners.next(|_| true).is_none() {
+        let may_fall_back = self.is_available() && !self.assigners.is_over_quota();
+        if may_fall_back && self.assigners.next(|_| true).is_none() {
             let more = self.fallbacks.more(core, &self.ctx);
             self.assigners.add(core, now, &self.ctx, more);
         }

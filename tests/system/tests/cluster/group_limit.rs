@@ -3,7 +3,7 @@
 use annulet::admin::BucketSpec;
 use annulet::{Bucket, Client, Error, ErrorKind, Level, Mode, Outcome, Reason, ScanOptions};
 use annulet_tests::cluster::Cluster;
-use annulet_tests::cluster::calls::{until, write_at};
+use annulet_tests::cluster::calls::{replicas, until, write_at};
 use annulet_tests::cluster::wire::metric_of;
 use bytes::Bytes;
 use serde_json::Value;
@@ -93,6 +93,27 @@ async fn a_full_group_refuses_growth_in_every_mode_until_it_has_room() {
             bucket.put("user:9/raised", PAGE).await.is_ok()
         })
         .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_group_refuses_puts_at_available_while_a_replica_is_down() {
+    for mode in [Mode::Lww, Mode::Siblings] {
+        let mut cluster = Cluster::start(4).await;
+        let admin = cluster.admin().await;
+        let bucket = create(&admin, "logs", BucketSpec::new(mode)).await;
+        fill(&bucket, "log/").await;
+        let nodes = replicas(&admin.view(), &bucket, "log/");
+        cluster.kill(nodes[0]);
+        let available = write_at(Level::Available);
+        let mut refused = 0;
+        for number in 0..50 {
+            let put = bucket.put_with(format!("log/late{number}"), PAGE, &available);
+            let reason = put.await.err().and_then(|error| error.reason());
+            refused += usize::from(reason == Some(Reason::Quota));
+        }
+        // If both other replicas are slow, a put leaves a hint without them.
+        assert!(refused > 25, "{mode}: {refused}");
     }
 }
 

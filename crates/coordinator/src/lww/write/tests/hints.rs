@@ -143,6 +143,19 @@ fn available_write_succeeds_with_one_hint_for_all_replicas() {
 }
 
 #[test]
+fn available_put_leaves_no_hint_if_the_reachable_replicas_refuse_it_for_a_quota() {
+    for (last, has_hint) in [(refusal(RefusalKind::Quota), false), (WRITTEN, true)] {
+        let mut rig = wide(Level::Available);
+        fail_replica(&mut rig, 1);
+        rig.answer(2, refusal(RefusalKind::Quota));
+        assert_eq!(hints(&rig), []);
+        rig.answer(3, last);
+        assert_eq!(rig.done.as_ref().map(Result::is_ok), Some(has_hint));
+        assert_eq!(hints(&rig).len(), usize::from(has_hint));
+    }
+}
+
+#[test]
 fn available_write_sends_hints_when_replicas_are_slow() {
     let mut rig = wide(Level::Available);
     rig.pass(50);
