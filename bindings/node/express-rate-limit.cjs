@@ -85,7 +85,7 @@ class RateLimitStore {
   }
 
   async resetAll() {
-    await (await this.#connection.bucket()).deletePrefix(this.prefix)
+    await (await this.#connection.bucket()).deletePrefix(this.prefix, { acrossGroups: true })
   }
 
   shutdown() {

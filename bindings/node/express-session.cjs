@@ -123,7 +123,9 @@ function namespaceMethods({ calls, prefix }) {
   return {
     /** @type {(callback?: Callback) => unknown} */
     clear: (callback) =>
-      calls.run(callback, async (bucket) => void (await bucket.deletePrefix(prefix))),
+      calls.run(callback, async (bucket) => {
+        await bucket.deletePrefix(prefix, { acrossGroups: true })
+      }),
 
     /** @type {(callback?: Callback) => unknown} */
     all: (callback) =>

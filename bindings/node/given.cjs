@@ -242,6 +242,7 @@ function called(name, given) {
 }
 
 const TAKERS = {
+  acrossGroups: flag,
   addressMap,
   ca: text,
   cache: number,

@@ -17,6 +17,7 @@ const reading = options('level', 'timeoutMs', 'stale', 'signal')
 const leveled = options('level', 'timeoutMs', 'signal')
 const writing = options('ttlMs', 'expiresAtMs', 'context', 'level', 'timeoutMs', 'signal')
 const deleting = options('context', 'level', 'timeoutMs', 'signal')
+const prefixed = options('acrossGroups', 'level', 'timeoutMs', 'signal')
 const touching = options('ttlMs', 'expiresAtMs', 'level', 'timeoutMs', 'signal')
 const condition = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'signal')
 const updating = options('ttlMs', 'expiresAtMs', 'keepTtl', 'timeoutMs', 'signal')
@@ -277,8 +278,14 @@ class Bucket {
   }
 
   deletePrefix(prefix, given) {
+    return run(prefixed, given, read.number, (id, { acrossGroups, level, timeoutMs }) =>
+      this.#native.deletePrefix(id, key(prefix), acrossGroups, level, timeoutMs),
+    )
+  }
+
+  deleteGroup(group, given) {
     return run(leveled, given, read.number, (id, { level, timeoutMs }) =>
-      this.#native.deletePrefix(id, key(prefix), level, timeoutMs),
+      this.#native.deleteGroup(id, key(group), level, timeoutMs),
     )
   }
 

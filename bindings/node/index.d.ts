@@ -324,6 +324,11 @@ export interface MultiOptions {
   throwOnError?: boolean | undefined
 }
 
+export interface DeletePrefixOptions extends LevelOptions {
+  /** In a bucket with key groups, allows a prefix without the separator, which matches many. */
+  acrossGroups?: boolean | undefined
+}
+
 export interface MultiGetOptions extends ReadOptions, MultiOptions {}
 export interface MultiPutOptions extends TouchOptions, MultiOptions {}
 export interface MultiDeleteOptions extends LevelOptions, MultiOptions {}
@@ -660,7 +665,12 @@ export declare class Bucket {
    * Deletes every key that starts with a non-empty prefix, and returns how many it found. It is not
    * atomic: keys written meanwhile may survive. The timeout applies to each page.
    */
-  deletePrefix(prefix: Key, options?: LevelOptions): Promise<number>
+  deletePrefix(prefix: Key, options?: DeletePrefixOptions): Promise<number>
+  /**
+   * Deletes one key group like `deletePrefix`, including the key that equals its name. Rejects with
+   * `InvalidInput` if the name contains the separator, or the bucket has no groups.
+   */
+  deleteGroup(group: Key, options?: LevelOptions): Promise<number>
   /** Deletes every key of the bucket, like `deletePrefix`. The role `client` is enough. */
   clear(options?: LevelOptions): Promise<number>
   /**

@@ -102,7 +102,7 @@ class KeyvStore extends EventEmitter {
   }
 
   async clear() {
-    await (await this.#connection.bucket()).deletePrefix(this.#prefix)
+    await (await this.#connection.bucket()).deletePrefix(this.#prefix, { acrossGroups: true })
   }
 
   async *iterator(namespace = this.namespace) {

@@ -5,7 +5,7 @@ use crate::commands::bench::BenchArgs;
 use crate::commands::bucket::BucketCommand;
 use crate::commands::cert::CertCommand;
 use crate::commands::check::CheckArgs;
-use crate::commands::clear::{ClearArgs, DeletePrefixArgs};
+use crate::commands::clear::{ClearArgs, DeleteGroupArgs, DeletePrefixArgs};
 use crate::commands::cluster::ClusterCommand;
 use crate::commands::cluster::status::StatusArgs;
 use crate::commands::data::{
@@ -64,6 +64,8 @@ pub(crate) enum Command {
     Delete(DeleteArgs),
     /// Delete all keys that start with a prefix
     DeletePrefix(DeletePrefixArgs),
+    /// Delete all keys of one key group
+    DeleteGroup(DeleteGroupArgs),
     /// Delete all keys of a bucket, and keep the bucket
     Clear(ClearArgs),
     /// Add to a counter atomically and print its new value (strong buckets)

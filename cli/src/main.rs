@@ -125,6 +125,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Get(args) => data::get(args, &common).await,
         Command::Delete(args) => data::delete(args, &common).await,
         Command::DeletePrefix(args) => clear::delete_prefix(args, &common).await,
+        Command::DeleteGroup(args) => clear::delete_group(args, &common).await,
         Command::Clear(args) => clear::clear(args, &common).await,
         Command::Increment(args) => data::increment(args, &common).await,
         Command::Cas(args) => data::cas(args, &common).await,

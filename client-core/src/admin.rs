@@ -67,6 +67,8 @@ pub mod stop;
 mod summary;
 mod top;
 
+#[doc(hidden)]
+pub use crate::bucket::deletion::{Deletion, Keys};
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
 pub use annulet_protocol::auto_remove::{AutoRemove, Hold, Removal};

@@ -6,7 +6,8 @@
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
 //! - `fill`: gets that compute a missing value
-//! - `touch`: TTL renewal; `remove`: deletes that report what they removed
+//! - `touch`: TTL renewal
+//! - `remove`: deletes that report what they removed; `deletion`: their pages
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
 //! - `unsent`: writes that are dropped before their start
@@ -16,6 +17,7 @@
 
 mod basic;
 mod breaker;
+pub(crate) mod deletion;
 pub(crate) mod fill;
 mod gateway;
 pub(crate) mod increment;

@@ -2,13 +2,13 @@
 
 mod cursor;
 mod prefetch;
+mod reads;
 
 use crate::bucket::Bucket;
-use crate::bucket::scanning::agreed_entry;
 use crate::options::{ReadOptions, with_expiry};
 use annulet_coordinator::scan::part::Part;
 use annulet_coordinator::scan::{
-    self, Order, PageLimits, ScanDone, Scanned, Selection, token_range_after,
+    self, Order, PageLimits, ScanDone, Selection, token_range_after,
 };
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
@@ -25,12 +25,8 @@ use tokio::task::JoinHandle;
 
 /// The longest value that a scan response includes. Longer ones are read individually.
 const VALUE_BYTES: u32 = 64 << 10;
-/// The individual reads that run concurrently. Each can return a value of the maximum size.
-const READS_AT_ONCE: usize = 4;
-/// The same limit in a keys-only scan, whose reads return no values.
-const HEADS_AT_ONCE: usize = 256;
 /// A page is full at this many bytes of keys and values. It keeps the reads that were in flight, so
-/// it can exceed this by [`READS_AT_ONCE`] long values.
+/// it can exceed this by a few long values.
 const FULL_BYTES: usize = 8 << 20;
 
 /// Options of a scan.
@@ -242,6 +238,8 @@ pub struct Scan {
     /// How many times as many records as a page needs are requested. It grows while most of them
     /// are deleted.
     surplus: u32,
+    /// How many keys the last individual reads have found dead.
+    dead: usize,
     width: Width,
     /// Whether a page has been returned.
     is_continued: bool,
@@ -308,6 +306,7 @@ impl Scan {
             order,
             left: options.limit.unwrap_or(u64::MAX),
             surplus: 1,
+            dead: 0,
             width: Width::default(),
             is_continued: false,
             options,
@@ -327,6 +326,14 @@ impl Scan {
     pub(crate) fn with_expired(mut self) -> Self {
         self.lists_expired = true;
         self
+    }
+
+    /// Omits the rest of the group at this position, after a page that has ended in it.
+    pub(crate) fn skip_group(&mut self, group: KeyHash) {
+        self.part.skip_to(group);
+        if (self.position.as_ref()).is_some_and(|cursor| scan::position(cursor) <= group) {
+            self.position = scan::beginning_after(group).filter(|_| !self.may_be_of_group());
+        }
     }
 
     /// Ends the scan after the keys with this hash. For backups; not stable.
@@ -369,7 +376,10 @@ impl Scan {
     pub async fn next_page(&mut self) -> Result<Option<ScanPage>> {
         self.apply_session();
         while self.page.len() < self.page_entries() as usize && self.page_bytes < FULL_BYTES {
-            let more = if !self.part.is_empty() {
+            let more = if !self.part.is_empty() && self.dead > 0 {
+                self.drop_dead().await;
+                continue;
+            } else if !self.part.is_empty() {
                 self.fill().await
             } else if self.position.is_none() {
                 break;
@@ -616,59 +626,6 @@ impl Scan {
             resumes: self.order,
         };
         async move { bucket.scan_part((after, selection), limits, &reading).await }
-    }
-
-    /// Moves the next entries of the part to the page.
-    async fn fill(&mut self) -> Result<()> {
-        let room = self.page_entries() as usize - self.page.len();
-        let width = if self.options.keys_only {
-            HEADS_AT_ONCE
-        } else {
-            READS_AT_ONCE
-        };
-        let keys_only = self.options.keys_only;
-        let now_ms = self.bucket.judged_ms();
-        self.part.apply_time(now_ms, keys_only);
-        let mut unread = Vec::new();
-        let next = self.part.iter().take(room).take_while(|one| {
-            let fits = one.state.is_some() || unread.len() < width;
-            unread.extend((fits && one.state.is_none()).then(|| one.key.clone()));
-            fits
-        });
-        let count = next.count();
-        let (bucket, reading) = (&self.bucket, &self.reading());
-        let read = stream::iter(unread).map(|key| bucket.read_scanned(key, reading, keys_only));
-        let read: Vec<_> = read.buffered(width).collect().await;
-        let mut read = read.into_iter();
-        self.page.reserve(count);
-        for _ in 0..count {
-            // A key whose read has failed stays in the part.
-            let is_unread = self
-                .part
-                .iter()
-                .next()
-                .is_some_and(|one| one.state.is_none());
-            let entry = is_unread.then(|| read.next()).flatten().transpose()?;
-            let Some(Scanned { key, state, .. }) = self.bucket.pass(&mut self.part) else {
-                break;
-            };
-            // At time 0, no value has expired.
-            let may_hold_value = || state.as_ref().is_none_or(|state| state.is_live(0));
-            let expired = (self.lists_expired && may_hold_value()).then(|| key.clone());
-            let entry = match state {
-                Some(state) => agreed_entry(key, state, self.merge, now_ms, keys_only),
-                None => entry.flatten(),
-            };
-            let unversioned = |key| ScanEntry {
-                key,
-                ..ScanEntry::default()
-            };
-            if let Some(entry) = entry.or_else(|| expired.map(unversioned)) {
-                self.page_bytes += entry.bytes();
-                self.page.push(entry);
-            }
-        }
-        Ok(())
     }
 
     fn reading(&self) -> ReadOptions {

@@ -126,8 +126,8 @@ impl Session {
     /// Exports the session as a token of at most 64 KiB, for [`Client::session_from`]. Keys that do
     /// not fit are first confirmed at a majority of their replicas, which may take some reads.
     ///
-    /// The token is not signed, and tampering with it can hide values. Sign it, or keep it out of
-    /// browsers.
+    /// The token is not signed, and tampering with it can hide values. It can contain keys of
+    /// grouped buckets. Sign and encrypt it, or keep it out of browsers.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

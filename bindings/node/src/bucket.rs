@@ -249,12 +249,26 @@ impl Bucket {
         &self,
         id: u32,
         prefix: Key<'_>,
+        across_groups: bool,
+        level: Option<String>,
+        timeout_ms: Option<f64>,
+    ) {
+        let options = writing(level.as_ref(), timeout_ms, None, None);
+        let delete = self.bucket.delete_prefix(bytes_of(prefix), across_groups, options);
+        self.port.begin(id, delete);
+    }
+
+    #[napi]
+    pub fn delete_group(
+        &self,
+        id: u32,
+        group: Key<'_>,
         level: Option<String>,
         timeout_ms: Option<f64>,
     ) {
         let options = writing(level.as_ref(), timeout_ms, None, None);
         self.port
-            .begin(id, self.bucket.delete_prefix(bytes_of(prefix), options));
+            .begin(id, self.bucket.delete_group(bytes_of(group), options));
     }
 
     #[napi]

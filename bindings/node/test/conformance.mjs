@@ -264,6 +264,7 @@ class Runner {
     if (step.do === 'scan') return this.scan(step, bucket)
     const options = this.options(step, ...names, 'must_exist', 'keep_ttl', 'locks', 'wait_ms')
     if (step.returns_errors) options.throwOnError = false
+    if (step.across_groups) options.acrossGroups = true
     const primitive = await this.primitive(step, bucket, options)
     if (primitive !== undefined) return primitive
     const call = bucket[camel(step.do)].bind(bucket)
@@ -320,6 +321,8 @@ class Runner {
         return null
       case 'delete_prefix':
         return { deleted: await bucket.deletePrefix(this.key(step, step.prefix), options) }
+      case 'delete_group':
+        return { deleted: await bucket.deleteGroup(this.key(step, step.group), options) }
       case 'clear':
         return { deleted: await bucket.clear(options) }
       case 'put_json':

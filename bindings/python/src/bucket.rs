@@ -189,11 +189,22 @@ impl Bucket {
     fn delete_prefix(
         &self,
         prefix: Key,
+        across_groups: bool,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
         let options = writing(level, timeout, None, None);
-        Operation::new(self.bucket.delete_prefix(prefix.0, options))
+        Operation::new(self.bucket.delete_prefix(prefix.0, across_groups, options))
+    }
+
+    fn delete_group(
+        &self,
+        group: Key,
+        level: Option<&str>,
+        timeout: Option<Milliseconds>,
+    ) -> Operation {
+        let options = writing(level, timeout, None, None);
+        Operation::new(self.bucket.delete_group(group.0, options))
     }
 
     fn clear(&self, level: Option<&str>, timeout: Option<Milliseconds>) -> Operation {

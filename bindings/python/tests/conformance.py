@@ -321,10 +321,10 @@ class Runner:
             key = self.key(step, step["key"])
             self.watches[step["watch"]] = bucket.watch(key, level=step.get("level"))
             return None
-        names = ("level", "stale", "by", "must_exist", "keep_ttl", "locks")
+        names = ("level", "stale", "by", "must_exist", "keep_ttl", "locks", "across_groups")
         options: dict[str, Any] = {name: step[name] for name in names if name in step}
-        if "prefix" in step:
-            options["prefix"] = self.key(step, step["prefix"])
+        for name in step.keys() & {"prefix", "group"}:
+            options[name] = self.key(step, step[name])
         if "timeout_ms" in step:
             options["timeout"] = seconds(step["timeout_ms"])
         if do == "scan":
@@ -343,7 +343,7 @@ class Runner:
             else:
                 given = [self.key(step, key) for key in step["keys"]]
             return await self.settle(getattr(bucket, do)(given, **options))
-        if do in ("delete_prefix", "clear"):
+        if do in ("delete_prefix", "delete_group", "clear"):
             return {"deleted": await self.settle(getattr(bucket, do)(**options))}
         if do.startswith(("increment", "lock", "get_text", "get_json")):
             return await self.with_own_result(step, bucket, options)

@@ -113,10 +113,22 @@ impl Bucket {
         &self,
         token: Arc<Token>,
         prefix: Vec<u8>,
+        across_groups: bool,
         mut options: WriteOptions,
     ) -> Result<u64, Failure> {
         let bucket = self.get_bucket()?;
-        let delete = bucket.delete_prefix(prefix.into(), options.for_facade());
+        let delete = bucket.delete_prefix(prefix.into(), across_groups, options.for_facade());
+        token.run(delete).await
+    }
+
+    async fn delete_group(
+        &self,
+        token: Arc<Token>,
+        group: Vec<u8>,
+        mut options: WriteOptions,
+    ) -> Result<u64, Failure> {
+        let bucket = self.get_bucket()?;
+        let delete = bucket.delete_group(group.into(), options.for_facade());
         token.run(delete).await
     }
 

@@ -1,4 +1,4 @@
-//! `annulet delete-prefix` and `annulet clear`: delete many keys of a bucket.
+//! `annulet delete-prefix`, `delete-group` and `clear`: delete many keys of a bucket.
 
 use crate::args::{Common, Target};
 use crate::commands::data::bytes_of;
@@ -7,7 +7,8 @@ use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::pages::Pages;
-use annulet::{Bytes, ErrorKind, Outcome, ScanOptions};
+use annulet::admin::{Deletion, Keys};
+use annulet::{ErrorKind, Outcome};
 use clap::Args;
 use serde_json::json;
 use std::ffi::OsString;
@@ -16,9 +17,21 @@ use std::io::IsTerminal;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct DeletePrefixArgs {
-    /// The bytes that the keys start with; `*` is not a wildcard. If they contain the bucket's
-    /// group separator, only that group is read. Otherwise the nodes read all keys of the bucket
+    /// The bytes that the keys start with; `*` is not a wildcard. In a bucket with key groups, they
+    /// must contain the separator. Otherwise the nodes read all keys of the bucket
     prefix: OsString,
+    /// Allow a prefix without the separator, which deletes every group that starts with it
+    #[arg(long)]
+    across_groups: bool,
+    #[command(flatten)]
+    flags: ClearArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct DeleteGroupArgs {
+    /// The group's name, without the separator. The key with that name is deleted too
+    group: OsString,
     #[command(flatten)]
     flags: ClearArgs,
 }
@@ -48,76 +61,78 @@ pub(crate) async fn delete_prefix(
         return Err(Failure::usage("the prefix is empty")
             .advise("to delete every key of the bucket, run `annulet clear`"));
     }
-    run(Some(&bytes_of(args.prefix)), &args.flags, common).await
+    let keys = if args.across_groups {
+        Keys::AcrossGroups
+    } else {
+        Keys::Prefix
+    };
+    run(keys(bytes_of(args.prefix).into()), &args.flags, common).await
+}
+
+pub(crate) async fn delete_group(args: DeleteGroupArgs, common: &Common) -> Result<Exit, Failure> {
+    let keys = Keys::Group(bytes_of(args.group).into());
+    run(keys, &args.flags, common).await
 }
 
 pub(crate) async fn clear(args: ClearArgs, common: &Common) -> Result<Exit, Failure> {
-    run(None, &args, common).await
+    run(Keys::All, &args, common).await
 }
 
-async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Result<Exit, Failure> {
+async fn run(keys: Keys, flags: &ClearArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session(common, &flags.target).await?;
     session.client.mark_bulk();
-    if flags.dry_run {
-        let counted = count(prefix, &session).await;
-        session.client.close().await;
-        let keys = counted?;
-        let bucket = &session.bucket_name;
-        if common.json {
-            output::json(&json!({ "deleted": 0, "would_delete": keys }))?;
-        } else {
-            output::line(&format!(
-                "keys that would be deleted from bucket {bucket}: {keys}"
-            ))?;
+    let done = async {
+        session.check_bucket().await?;
+        let deletion = Deletion::plan(&session.bucket, keys.clone(), &session.writing(None)).await?;
+        if flags.dry_run {
+            return count(&deletion, &session).await;
         }
-        return Ok(Exit::Done);
-    }
-    let asks = !flags.yes && !common.json && std::io::stdin().is_terminal();
-    let deleted = delete(prefix, &session, asks).await;
+        let asks = !flags.yes && !common.json && std::io::stdin().is_terminal();
+        delete(&deletion, &keys, &session, asks).await
+    };
+    let done = done.await;
     session.client.close().await;
-    let deleted = deleted?;
-    let bucket = &session.bucket_name;
-    if common.json {
-        output::json(&json!({ "deleted": deleted }))?;
-    } else {
-        output::line(&format!("keys deleted from bucket {bucket}: {deleted}"))?;
-    }
+    let (keys, bucket) = (done?, &session.bucket_name);
+    match (common.json, flags.dry_run) {
+        (true, true) => output::json(&json!({ "deleted": 0, "would_delete": keys })),
+        (true, false) => output::json(&json!({ "deleted": keys })),
+        (false, true) => output::line(&format!(
+            "keys that would be deleted from bucket {bucket}: {keys}"
+        )),
+        (false, false) => output::line(&format!("keys deleted from bucket {bucket}: {keys}")),
+    }?;
     Ok(Exit::Done)
 }
 
-async fn count(prefix: Option<&[u8]>, session: &Session) -> Result<usize, Failure> {
-    session.check_bucket().await?;
-    let reading = session.reading();
-    let options = ScanOptions {
-        keys_only: true,
-        prefix: prefix.map(Bytes::copy_from_slice).unwrap_or_default(),
-        level: reading.level,
-        timeout: reading.timeout,
-        ..ScanOptions::default()
-    };
-    let mut pages = Pages::of(session.bucket.clone(), options, None)?;
-    let mut keys = 0;
+async fn count(deletion: &Deletion, session: &Session) -> Result<u64, Failure> {
+    let mut pages = Pages::of(session.bucket.clone(), deletion.scan.clone(), None)?;
+    let mut keys = u64::from(deletion.has_bare_key().await?);
     while let Some(page) = pages.next(|_| ()).await? {
-        keys += page.entries.len();
+        keys += page.entries.len() as u64;
     }
     Ok(keys)
 }
 
-async fn delete(prefix: Option<&[u8]>, session: &Session, asks: bool) -> Result<u64, Failure> {
-    session.check_bucket().await?;
+async fn delete(
+    deletion: &Deletion,
+    keys: &Keys,
+    session: &Session,
+    asks: bool,
+) -> Result<u64, Failure> {
+    let name = &session.bucket_name;
+    let which = match keys {
+        Keys::All => String::new(),
+        Keys::Prefix(prefix) | Keys::AcrossGroups(prefix) => {
+            format!(" that start with `{}`", output::brief(prefix))
+        }
+        Keys::Group(group) => format!(" of group `{}`", output::brief(group)),
+    };
     if asks {
-        let name = &session.bucket_name;
-        let which = prefix.map(|prefix| format!(" that start with `{}`", output::brief(prefix)));
-        let which = which.unwrap_or_default();
         confirm_deletion(name, &format!("all keys{which} in bucket {name}"))?;
     }
-    let client = &session.client;
-    (client.announce_clear(&session.bucket_name, prefix.is_some())).await;
-    let options = session.writing(None);
-    let deleted = match prefix {
-        Some(prefix) => session.bucket.delete_prefix_with(prefix, &options).await,
-        None => session.bucket.clear_with(&options).await,
-    };
+    let has_prefix = !matches!(keys, Keys::All);
+    session.client.announce_clear(name, has_prefix).await;
+    let deleted = deletion.run().await;
     deleted.map_err(|error| match error.outcome() {
         _ if error.kind() == ErrorKind::Unauthorized => Failure::from(error).advise(
             "use a certificate with write access: `annulet cert client NAME --write BUCKET`",

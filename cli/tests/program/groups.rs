@@ -21,8 +21,27 @@ fn a_group_is_configured_listed_in_order_and_deleted() {
     let counted = run(&dev, &format!("{delete} --dry-run")).expect(0);
     assert_eq!(counted.object()["would_delete"], 4);
     assert_eq!(run(&dev, delete).expect(0).object()["deleted"], 4);
+    only_the_named_groups_are_deleted(&dev);
     let cleared = run(&dev, "clear --bucket chats --json").expect(0);
-    assert_eq!(cleared.object()["deleted"], 3);
+    assert_eq!(cleared.object()["deleted"], 1);
+}
+
+fn only_the_named_groups_are_deleted(dev: &Dev) {
+    let call = |line: &str| run(dev, &format!("{line} --bucket chats"));
+    call("put a/5 v").expect(0);
+    for (line, advice) in [
+        ("delete-prefix a", "annulet delete-group"),
+        ("delete-prefix a --dry-run", "--across-groups"),
+        ("delete-group a/", "only the part before it"),
+    ] {
+        let refused = call(line).expect(2);
+        assert!(refused.stderr.contains(advice), "{refused:?}");
+    }
+    let counted = call("delete-group a --dry-run --json").expect(0);
+    assert_eq!(counted.object()["would_delete"], 2);
+    let deleted = |line: &str| call(&format!("{line} --json")).expect(0).object()["deleted"].take();
+    assert_eq!(deleted("delete-group a"), 2);
+    assert_eq!(deleted("delete-prefix a --across-groups"), 1);
 }
 
 fn settings_are_shown_and_checked(dev: &Dev) {

@@ -1,13 +1,13 @@
-//! Deletes that report what they removed: one key, all keys with a prefix, or a whole bucket.
+//! Deletes that report what they removed: one key, a group, a prefix or a whole bucket.
 
 use super::Bucket;
+use super::deletion::{Deletion, Keys};
 use super::route::Kind;
 use super::strong::refuse_level;
 use crate::options::WriteOptions;
-use crate::scan::ScanOptions;
 use annulet_coordinator::session::By;
 use annulet_coordinator::strong::Task;
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::register::Change;
 use annulet_protocol::session::Known;
@@ -98,8 +98,8 @@ impl Bucket {
     /// deletes expired values, which the nodes may still store.
     ///
     /// **This is not atomic.** It scans the bucket and deletes page by page, so keys written
-    /// meanwhile may survive. The servers read all keys of the bucket, unless the prefix contains
-    /// its [group separator](crate::admin::BucketSpec::group_by).
+    /// meanwhile may survive. In a bucket with [groups](crate::admin::BucketSpec::group_by), the
+    /// prefix must contain the separator. Otherwise the servers read all keys of the bucket.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -114,7 +114,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if the prefix is empty or longer than a key. Otherwise as [`Bucket::put`].
+    /// `InvalidInput` if the prefix is empty, longer than a key, or lacks the bucket's separator.
+    /// Otherwise as [`Bucket::put`].
     /// If some keys may be deleted already, the outcome is unknown; repeating the call is safe.
     pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
         let options = WriteOptions::default();
@@ -143,13 +144,85 @@ impl Bucket {
         prefix: impl AsRef<[u8]>,
         options: &WriteOptions,
     ) -> Result<u64> {
-        if prefix.as_ref().is_empty() {
-            let why = "the prefix is empty: use `clear` to delete every key of the bucket";
-            let error = Error::new(ErrorKind::InvalidInput, why);
-            return Err(error.with_outcome(Outcome::NotApplied));
-        }
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
-        self.delete_all(prefix, options).await
+        self.delete_all(Keys::Prefix(prefix), options).await
+    }
+
+    /// [`Bucket::delete_prefix_with`] for a prefix that may lack the bucket's separator. It deletes
+    /// every group whose name starts with it, and the servers read all keys of the bucket.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
+    /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
+    /// # client.create_bucket_with("devices", &spec).await?;
+    /// # let devices = client.bucket("devices");
+    /// devices.put("guest:1/phone", "Pixel").await?;
+    /// let options = annulet::WriteOptions::default();
+    /// assert_eq!(devices.delete_prefix_across_groups("guest:", &options).await?, 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `delete_prefix`.
+    pub async fn delete_prefix_across_groups(&self, prefix: impl AsRef<[u8]>, options: &WriteOptions) -> Result<u64> {
+        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        self.delete_all(Keys::AcrossGroups(prefix), options).await
+    }
+
+    /// Deletes the keys of one [group](crate::admin::BucketSpec::group_by), and returns how many
+    /// had a value. The key that equals the group's name is one of them. Like
+    /// [`Bucket::delete_prefix`], **this is not atomic.**
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
+    /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
+    /// # client.create_bucket_with("devices", &spec).await?;
+    /// # let devices = client.bucket("devices");
+    /// devices.put("user:7/phone", "Pixel").await?;
+    /// devices.put("user:70/phone", "iPhone").await?;
+    /// assert_eq!(devices.delete_group("user:7").await?, 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if the bucket has no groups, or the name is empty or contains the separator.
+    /// Otherwise as `delete_prefix`.
+    pub async fn delete_group(&self, group: impl AsRef<[u8]>) -> Result<u64> {
+        let options = WriteOptions::default();
+        self.delete_group_with(group, &options).await
+    }
+
+    /// [`Bucket::delete_group`] with a level, or a timeout for each page.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
+    /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
+    /// # client.create_bucket_with("devices", &spec).await?;
+    /// # let devices = client.bucket("devices");
+    /// use annulet::{Level, WriteOptions};
+    ///
+    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
+    /// assert_eq!(devices.delete_group_with("user:8", &everywhere).await?, 0);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `delete_group`.
+    pub async fn delete_group_with(&self, group: impl AsRef<[u8]>, options: &WriteOptions) -> Result<u64> {
+        let group = Bytes::copy_from_slice(group.as_ref());
+        self.delete_all(Keys::Group(group), options).await
     }
 
     /// Deletes every key of the bucket, and returns how many it found. The bucket stays, and the
@@ -191,43 +264,10 @@ impl Bucket {
     /// # Errors
     /// As `clear`.
     pub async fn clear_with(&self, options: &WriteOptions) -> Result<u64> {
-        self.delete_all(Bytes::new(), options).await
+        self.delete_all(Keys::All, options).await
     }
 
-    async fn delete_all(&self, prefix: Bytes, options: &WriteOptions) -> Result<u64> {
-        // The scan does not list a cached key that another client has deleted.
-        let _writing = self.writing_prefix(&prefix);
-        let level = options.level;
-        let timeout = options.timeout;
-        let scanning = ScanOptions {
-            keys_only: true,
-            prefix: prefix.clone(),
-            level,
-            timeout,
-            ..ScanOptions::default()
-        };
-        let deleting = WriteOptions {
-            level,
-            timeout,
-            ..WriteOptions::default()
-        };
-        let mut outcome = Outcome::NotApplied;
-        let deleted = async {
-            let mut scan = self.scan(scanning)?.with_expired();
-            let mut deleted = 0;
-            while let Some(page) = scan.next_page().await? {
-                outcome = Outcome::Unknown;
-                let live = page.entries.iter().filter(|one| !one.version.is_empty());
-                deleted += live.count() as u64;
-                let keys = page.entries.into_iter().map(|entry| entry.key);
-                for result in self.multi_delete_with(keys, &deleting).await {
-                    result?;
-                }
-            }
-            Ok::<_, Error>(deleted)
-        };
-        // The id of one key's delete would say that the whole call must not be repeated.
-        let deleted = deleted.await;
-        deleted.map_err(|error| error.without_outcome().with_outcome(outcome))
+    async fn delete_all(&self, keys: Keys, options: &WriteOptions) -> Result<u64> {
+        Deletion::plan(self, keys, options).await?.run().await
     }
 }

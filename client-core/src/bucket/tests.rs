@@ -19,6 +19,7 @@ fn seen(key_id: KeyId, known: Known) -> Seen {
     Seen {
         id: key_id,
         group: None,
+        key: None,
         bucket: None,
         known,
     }

@@ -174,13 +174,35 @@ impl Bucket {
     pub fn delete_prefix(
         &self,
         prefix: Bytes,
+        across_groups: bool,
         options: WriteOptions<'_>,
     ) -> impl Future<Output = Result<u64>> + Send + use<> {
         let (owned, options) = self.writing(options);
         async move {
             let bucket = used(&owned)?;
             let options = options?;
-            Box::pin(bucket.delete_prefix_with(prefix, &options)).await
+            if across_groups {
+                Box::pin(bucket.delete_prefix_across_groups(prefix, &options)).await
+            } else {
+                Box::pin(bucket.delete_prefix_with(prefix, &options)).await
+            }
+        }
+    }
+
+    /// See [`crate::Bucket::delete_group_with`].
+    ///
+    /// # Errors
+    /// As the linked method.
+    pub fn delete_group(
+        &self,
+        group: Bytes,
+        options: WriteOptions<'_>,
+    ) -> impl Future<Output = Result<u64>> + Send + use<> {
+        let (owned, options) = self.writing(options);
+        async move {
+            let bucket = used(&owned)?;
+            let options = options?;
+            Box::pin(bucket.delete_group_with(group, &options)).await
         }
     }
 

@@ -2,6 +2,7 @@ use super::*;
 use crate::session::State;
 use crate::testing::Silent;
 use annulet_coordinator::agreement::Agreed;
+use annulet_coordinator::scan::Scanned;
 use annulet_coordinator::testing::BUCKET;
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;

@@ -406,7 +406,7 @@ fn cursor_at(bucket: u32, reached: Bytes) -> Option<Bytes> {
 }
 
 /// The cursor after the hash `until`, or `None` at the end of the ring.
-fn beginning_after(until: KeyHash) -> Option<Bytes> {
+pub fn beginning_after(until: KeyHash) -> Option<Bytes> {
     let next = until.0.checked_add(1)?;
     Some(Bytes::copy_from_slice(&next.to_be_bytes()))
 }

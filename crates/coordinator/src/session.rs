@@ -15,7 +15,8 @@ use annulet_protocol::group::KeyHasher;
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::level::Level;
-use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
+use annulet_protocol::session::{KEY_OVERHEAD_BYTES, SESSION_KEYS_MAX, TOKEN_BYTES_MAX};
+use annulet_protocol::session::{Known, Seen, Token};
 use annulet_protocol::siblings::PAST_MAX;
 use annulet_protocol::time::Now;
 use annulet_protocol::timestamp::Stamp;
@@ -69,7 +70,7 @@ struct Entry {
     used: u64,
     /// The bucket's number, if known.
     bucket: Option<u32>,
-    /// The key, if this process has used it. Without it the entry cannot be settled.
+    /// The key, if this process has used it or the token had it. Without it the entry cannot be settled.
     key: Option<Bytes>,
     /// The key's position in a grouped bucket. A token omits it once a majority holds `known`.
     group: Option<KeyHash>,
@@ -88,7 +89,7 @@ pub struct Placed<'a> {
     pub id: KeyId,
     /// The key's position.
     pub position: KeyHash,
-    /// The key, if this process has used it.
+    /// The key, if it is known.
     pub key: Option<&'a Bytes>,
     /// The state that the session has seen.
     pub known: &'a Known,
@@ -166,6 +167,7 @@ impl Session {
         for Seen {
             id,
             group,
+            key,
             bucket,
             known,
         } in token.entries.into_iter().rev()
@@ -174,6 +176,7 @@ impl Session {
             if let Some(entry) = session.entries.get_mut(&id) {
                 entry.bucket = bucket;
                 entry.group = group;
+                entry.key = key;
             }
         }
         session
@@ -450,6 +453,7 @@ impl Session {
             let seen = |(key_id, entry): (&KeyId, &Entry)| Seen {
                 id: *key_id,
                 group: entry.group.filter(|_| !entry.settled),
+                key: None,
                 bucket: entry.bucket,
                 known: entry.known.clone(),
             };
@@ -461,8 +465,8 @@ impl Session {
             };
             let bytes = token.encode();
             let room = if self.overflowed { 0 } else { OVERFLOWED_BYTES };
-            if bytes.len() + room <= TOKEN_BYTES_MAX {
-                return Ok(bytes);
+            if let Some(spare_bytes) = TOKEN_BYTES_MAX.checked_sub(bytes.len() + room) {
+                return Ok(self.with_keys(token, spare_bytes).unwrap_or(bytes));
             }
             // Evict a sixteenth at a time, because encoding after each eviction would be slow.
             let many = self.entries.len() / 16 + 1;
@@ -471,6 +475,21 @@ impl Session {
                 return Err(self.oldest(many));
             }
         }
+    }
+
+    /// Adds the keys that a scan would have to search their groups for, as far as they fit. `None`:
+    /// there are none.
+    fn with_keys(&self, mut token: Token, mut spare_bytes: usize) -> Option<Bytes> {
+        for seen in token.entries.iter_mut().filter(|seen| seen.group.is_some()) {
+            if let Some(key) = self.entries.get(&seen.id).and_then(|one| one.key.as_ref())
+                && let Some(left) = spare_bytes.checked_sub(key.len() + KEY_OVERHEAD_BYTES)
+            {
+                seen.key = Some(key.clone());
+                spare_bytes = left;
+            }
+        }
+        let has_keys = token.entries.iter().any(|seen| seen.key.is_some());
+        has_keys.then(|| token.encode())
     }
 
     /// Evicts the oldest settled key. Returns whether there was one.

@@ -6,6 +6,7 @@ use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::hash::{KeyHash, KeyId};
 use crate::ids::ClusterId;
+use crate::limits::KEY_BYTES_MAX;
 use crate::record::Version;
 use crate::siblings::Siblings;
 use crate::timestamp::Stamp;
@@ -16,6 +17,8 @@ use serde::{Deserialize, Serialize};
 pub const SESSION_KEYS_MAX: usize = 4_096;
 /// Longest token in bytes (64 KiB).
 pub const TOKEN_BYTES_MAX: usize = 64 << 10;
+/// The most bytes that an entry's key adds to a token, beside its own.
+pub const KEY_OVERHEAD_BYTES: usize = 7;
 /// First byte of a token.
 const FORMAT: u8 = 1;
 
@@ -38,6 +41,8 @@ pub struct Seen {
     pub id: KeyId,
     /// The key's position, if its bucket has groups and a majority may lack the state.
     pub group: Option<KeyHash>,
+    /// The key itself, if the entry has a position and the token has room for it.
+    pub key: Option<Bytes>,
     /// The bucket's number, if the token states it.
     pub bucket: Option<u32>,
     /// The newest state seen.
@@ -75,6 +80,8 @@ struct WireEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group: Option<KeyHash>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<Bytes>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     bucket: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<Version>,
@@ -95,6 +102,7 @@ impl Token {
             let mut entry = WireEntry {
                 hash: seen.id,
                 group: seen.group,
+                key: seen.key.clone(),
                 bucket: seen.bucket,
                 version: None,
                 register: None,
@@ -146,9 +154,12 @@ impl Token {
                     ));
                 }
             };
+            let key_bytes = entry.key.as_ref().map_or(0, Bytes::len);
+            codec::no_more("bytes in a key", key_bytes, KEY_BYTES_MAX)?;
             entries.push(Seen {
                 id: entry.hash,
                 group: entry.group,
+                key: entry.key,
                 bucket: entry.bucket,
                 known,
             });

@@ -423,10 +423,19 @@ class Bucket:
 
         Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
+    def delete_group(
+        self,
+        group: _Key,
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+    ) -> _Call[int]:
+        """x"""
     def delete_prefix(
         self,
         prefix: _Key,
         *,
+        across_groups: bool = False,
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[int]:

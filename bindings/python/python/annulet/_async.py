@@ -174,6 +174,7 @@ class Watch(WatchCalls):
 @coroutine_methods(
     "clear",
     "delete",
+    "delete_group",
     "delete_if_version",
     "delete_prefix",
     "exists",

@@ -213,12 +213,20 @@ class BucketCalls:
         """
         return self._run(self._native.remove(key, level, timeout))
 
-    def delete_prefix(self, prefix, *, level=None, timeout=None):
+    def delete_prefix(self, prefix, *, across_groups=False, level=None, timeout=None):
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
 
         This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        In a bucket with key groups, a prefix without the separator needs `across_groups`.
         """
-        return self._run(self._native.delete_prefix(prefix, level, timeout))
+        return self._run(self._native.delete_prefix(prefix, across_groups, level, timeout))
+
+    def delete_group(self, group: Any, *, level: Any = None, timeout: Any = None) -> Any:
+        """Deletes one key group like `delete_prefix`, including the key that equals its name.
+
+        Raises `InvalidInput` if the name contains the separator, or the bucket has no groups.
+        """
+        return self._run(self._native.delete_group(group, level, timeout))
 
     def clear(self, *, level=None, timeout=None):
         """Deletes every key of the bucket, and returns how many it found.

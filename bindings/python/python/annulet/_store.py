@@ -241,7 +241,7 @@ class Store:
     async def clear(self, keep: str | None = None) -> int | None:
         """Deletes all keys except those that contain `keep`, and returns how many."""
         if keep is None:
-            return await self._bucket().delete_prefix(self._prefix)
+            return await self._bucket().delete_prefix(self._prefix, across_groups=True)
         marker, batch, deleted = keep.encode(), [], 0
         async for key in self._bucket().scan(prefix=self._prefix):
             if marker not in key:

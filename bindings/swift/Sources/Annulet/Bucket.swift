@@ -169,14 +169,41 @@ public final class Bucket: Sendable {
     /// Deletes every key that starts with a non-empty prefix, and returns how many it found.
     ///
     /// This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+    /// In a bucket with key groups, the prefix must contain the separator.
     @discardableResult
     public func deletePrefix(
         _ prefix: some Key, level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Int {
+        try await deletePrefix(prefix, acrossGroups: false, level: level, timeout: timeout)
+    }
+
+    /// The same, and `acrossGroups` allows a prefix without the separator, which matches many.
+    @discardableResult
+    public func deletePrefix(
+        _ prefix: some Key, acrossGroups: Bool, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Int {
         let (prefix, options) = (prefix.keyBytes, writing(level, timeout))
         try checkFits([prefix.count], outcome: .notApplied)
         let deleted = try await run {
-            try await self.native.deletePrefix(token: $0, prefix: prefix, options: options)
+            try await self.native.deletePrefix(
+                token: $0, prefix: prefix, acrossGroups: acrossGroups, options: options)
+        }
+        return Int(clamping: deleted)
+    }
+
+    /// Deletes one key group like ``deletePrefix(_:level:timeout:)``, including the key that equals
+    /// its name.
+    ///
+    /// - Throws: ``AnnuletError`` of kind `invalidInput` if the name contains the separator, or the
+    ///   bucket has no groups.
+    @discardableResult
+    public func deleteGroup(
+        _ group: some Key, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Int {
+        let (group, options) = (group.keyBytes, writing(level, timeout))
+        try checkFits([group.count], outcome: .notApplied)
+        let deleted = try await run {
+            try await self.native.deleteGroup(token: $0, group: group, options: options)
         }
         return Int(clamping: deleted)
     }

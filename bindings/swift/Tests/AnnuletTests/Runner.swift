@@ -467,7 +467,14 @@ actor Runner {
             return .flag(try await bucket.remove(key(step), level: level, timeout: timeout))
         case "delete_prefix":
             let prefix = key(step, step["prefix"] ?? .null)
-            let deleted = try await bucket.deletePrefix(prefix, level: level, timeout: timeout)
+            let deleted =
+                step["across_groups"] == .flag(true)
+                ? try await bucket.deletePrefix(prefix, acrossGroups: true, timeout: timeout)
+                : try await bucket.deletePrefix(prefix, level: level, timeout: timeout)
+            return .parts(["deleted": .number(Double(deleted))])
+        case "delete_group":
+            let group = key(step, step["group"] ?? .null)
+            let deleted = try await bucket.deleteGroup(group, level: level, timeout: timeout)
             return .parts(["deleted": .number(Double(deleted))])
         case "clear":
             let deleted = try await bucket.clear(level: level, timeout: timeout)

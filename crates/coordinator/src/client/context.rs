@@ -249,6 +249,31 @@ impl OpContext {
         }
     }
 
+    /// The level at which this scan lists keys for deletion: its own, or that of the deletes if
+    /// they need as many replicas. Otherwise it could miss keys that were written at their level.
+    ///
+    /// # Errors
+    /// As [`OpContext::quorum_at`].
+    pub fn level_before_deletes(&self) -> Result<Level> {
+        let of_deletes = if self.is_level_named {
+            self.level
+        } else {
+            self.bucket().write_level
+        };
+        let of_deletes = match of_deletes {
+            Level::Explicit { write, .. } => Level::Explicit { read: write, write },
+            level => level,
+        };
+        let replicas = self.replicas();
+        let quorum = |level| self.quorum_at(level, Side::Read, &replicas);
+        let needed = |level| quorum(level).map(|quorum| quorum.missing(|_| false));
+        if needed(self.level)? > needed(of_deletes)? {
+            Ok(self.level)
+        } else {
+            Ok(of_deletes)
+        }
+    }
+
     /// The epoch that set the preference lists of the key's partition.
     pub fn lists_epoch(&self) -> u64 {
         self.lists_epoch_at(self.hash)

@@ -116,7 +116,7 @@ fn order_outside_a_group_and_foreign_cursors_are_refused() {
     }
 }
 
-/// The session of another process, which has written `a/secret`.
+/// The session of another process, which has written `a/secret`. Its token lacks the key.
 fn resumed(is_settled: bool) -> Session {
     let id = hasher().id(b"a/secret");
     let version = Version {
@@ -127,8 +127,30 @@ fn resumed(is_settled: bool) -> Session {
     session.observe(id, Known::Version(version), is_settled);
     session.place(id, hasher(), b"a/secret");
     let token = session.token(grouped().cluster).unwrap();
-    assert!(!token.windows(6).any(|bytes| bytes == b"secret"));
-    Session::from_token(Token::decode(&token).unwrap())
+    let mut token = Token::decode(&token).unwrap();
+    assert_eq!(token.entries[0].key.take().is_none(), is_settled);
+    Session::from_token(token)
+}
+
+#[test]
+fn a_token_names_the_newest_keys_that_fit_and_they_need_no_search() {
+    for (count, is_searched) in [(10, false), (20, true)] {
+        let mut session = Session::default();
+        for number in 0..count {
+            let key = format!("a/{number:04000}");
+            let id = hasher().id(key.as_bytes());
+            session.observe(id, Known::Version(Version::default()), false);
+            session.place(id, hasher(), key.as_bytes());
+        }
+        // The second process passes the keys on.
+        for _ in 0..2 {
+            let token = Token::decode(&session.token(grouped().cluster).unwrap()).unwrap();
+            assert_eq!(token.entries.len(), count);
+            assert!(token.entries[..10].iter().all(|seen| seen.key.is_some()));
+            session = Session::from_token(token);
+            assert_eq!(search(&session, &group(false)).is_some(), is_searched);
+        }
+    }
 }
 
 fn search(session: &Session, selection: &Selection) -> Option<Rig<SearchOperation>> {

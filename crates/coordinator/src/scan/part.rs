@@ -63,6 +63,16 @@ impl Part {
         self.entries.retain(|one| one.position <= last);
     }
 
+    /// Drops the keys up to and with this hash.
+    pub fn skip_to(&mut self, last: KeyHash) {
+        self.entries.retain(|one| one.position > last);
+    }
+
+    /// Drops keys that their own reads have found dead.
+    pub fn forget(&mut self, is_dead: impl Fn(&Bytes) -> bool) {
+        self.entries.retain(|one| !is_dead(&one.key));
+    }
+
     /// Whether all entries have been returned.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()

@@ -1,9 +1,9 @@
 //! Finds the keys of a group that a session knows only by their identities.
 //!
-//! A token holds no keys, and an identity does not say where in a scan its key belongs. If a
-//! majority may lack such a key, every replica lists the group without values, each at its own
-//! pace, until one shows it. The scan then reads the key individually, like any other that the
-//! session has seen.
+//! A token lacks the keys that did not fit, and one of 0.8.0 has none. An identity does not say
+//! where in a scan its key belongs. If a majority may lack such a key, every replica lists the
+//! group without values, each at its own pace, until one shows it. The scan then reads the key
+//! individually, like any other that the session has seen.
 
 use super::listing::Listing;
 use crate::attempts::{Plan, ReplicaState, Replicas};

@@ -421,6 +421,7 @@ fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
     let seen = Seen {
         id: view(1).key_id(BUCKET, name.as_bytes()),
         group: None,
+        key: None,
         bucket: Some(bucket),
         known: Known::Version(Version {
             stamp: SEEN,

@@ -33,6 +33,7 @@ fn seen(key_id: u64, known: Known) -> Seen {
     Seen {
         id: KeyId(key_id),
         group: None,
+        key: None,
         bucket: None,
         known,
     }
@@ -133,6 +134,24 @@ fn optional_bucket_of_a_token_entry_is_pinned() {
          cccccccccccccccccc"
     );
     assert_eq!(Token::decode(&bytes), Ok(placed));
+}
+
+#[test]
+fn optional_key_of_a_token_entry_is_pinned_and_bounded() {
+    let with_key = |key: Option<&[u8]>| Token {
+        entries: vec![Seen {
+            key: key.map(|key| key.to_vec().into()),
+            ..seen(1, Known::Register(Ballot::default()))
+        }],
+        ..token()
+    };
+    let named = with_key(Some(b"a/1"));
+    let bytes = named.encode();
+    assert!(bytes.windows(9).any(|part| part == b"\xa3key\xc4\x03a/1"));
+    assert_eq!(Token::decode(&bytes), Ok(named));
+    let added = with_key(Some(&[0; 4_096])).encode().len() - with_key(None).encode().len();
+    assert_eq!(added, 4_096 + annulet_protocol::session::KEY_OVERHEAD_BYTES);
+    assert!(Token::decode(&with_key(Some(&[0; 4_097])).encode()).is_err());
 }
 
 #[test]

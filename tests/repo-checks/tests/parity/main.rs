@@ -116,8 +116,9 @@ const STEPS: [(&str, &str); 3] = [
 const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
 /// Options that do not apply to a method. Strong buckets take no level, other modes no `stale`, and
 /// a delete no expiry. Only puts and deletes of siblings take a context.
-const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 12] = [
+const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 13] = [
     ("clear", &["ttl_ms", "expires_at_ms", "context"]),
+    ("delete_group", &["ttl_ms", "expires_at_ms", "context"]),
     ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
     ("remove", &["level", "ttl_ms", "expires_at_ms", "context"]),
     ("begin_merge", &["stale"]),
@@ -149,6 +150,8 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "delete_many",
             "get_many",
             "put_many",
+            // In the packages it is an option of `delete_prefix`.
+            "delete_prefix_across_groups",
             "get_limited",
             "head",
             "last_version",

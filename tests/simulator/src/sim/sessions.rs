@@ -192,7 +192,11 @@ impl World {
         if let Some(steps) = self.steps.get_mut(&client) {
             let token = steps.memory.token(cluster);
             let token = token.expect("few keys fit");
-            let token = Token::decode(&token).expect("just encoded");
+            let mut token = Token::decode(&token).expect("just encoded");
+            // As if half of the keys did not fit.
+            for seen in token.entries.iter_mut().filter(|seen| seen.id.0 % 2 == 0) {
+                seen.key = None;
+            }
             steps.memory = Session::from_token(token);
             self.coverage.hit("path", "session_transferred");
         }

@@ -164,7 +164,7 @@ impl Runner<'_> {
             "get" | "exists" | "get_merged" => self.read(step),
             "increment" | "increment_detailed" => self.increment(step),
             "lock" | "is_held" | "release" => self.lock(step),
-            "delete_prefix" | "clear" => self.delete_many(step),
+            "delete_prefix" | "delete_group" | "clear" => self.delete_many(step),
             "put_json" | "get_text" | "get_json" => self.encoded(step),
             "get_or_compute" => self.fill(step),
             "cached" => self.cached(step),

@@ -1,9 +1,10 @@
 //! Key groups on real nodes: their settings, ordered scans and sessions.
 
 use annulet::admin::BucketSpec;
-use annulet::{Bucket, Client, ErrorKind, Level, Mode, ScanOptions};
+use annulet::{Bucket, Client, ErrorKind, Level, Mode, ScanOptions, Ttl, WriteOptions};
 use annulet_tests::cluster::calls::{replicas, write_at};
 use annulet_tests::cluster::relay::Passage;
+use annulet_tests::cluster::wire::metric_of;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -162,6 +163,124 @@ async fn scan_in_a_resumed_session_returns_a_key_that_only_one_replica_has() {
         relays[0].delay(Duration::from_millis(50));
         let session = reader.session_from(&token).unwrap();
         assert_eq!(keys(&session.bucket(bucket.name()), of("a/")).await, all);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_key_behind_expired_registers_takes_few_rounds() {
+    let cluster = Cluster::start(3).await;
+    let admin = cluster.admin().await;
+    let bucket = grouped(&admin, Mode::Strong).await;
+    let all = names("a", 602);
+    let expired = WriteOptions {
+        ttl: Ttl::Until(bucket.now_ms() - 1),
+        ..WriteOptions::default()
+    };
+    let entries = all[..600].iter().map(|key| (key.clone(), key.clone()));
+    for done in bucket.multi_put_with(entries, &expired).await {
+        done.unwrap();
+    }
+    fill(&bucket, &all[600..]).await;
+    let first = ScanOptions {
+        limit: Some(1),
+        ..of("a/")
+    };
+    assert_eq!(keys(&bucket, first).await, all[600..601]);
+    assert!(admin.statistics().scans <= 6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scan_in_a_resumed_session_does_not_search_a_large_group() {
+    let cluster = Cluster::start(3).await;
+    let admin = cluster.admin().await;
+    let bucket = grouped(&admin, Mode::Lww).await;
+    let all = names("a", 5_001);
+    fill(&bucket, &all[..5_000]).await;
+    let (session, last) = (admin.session(), all[5_000].clone());
+    let (writing, one) = (session.bucket(bucket.name()), write_at(Level::One));
+    writing.put_with(&last, last.clone(), &one).await.unwrap();
+    let token = session.to_bytes().await.unwrap();
+    let newest = ScanOptions {
+        reverse: true,
+        limit: Some(1),
+        ..of("a/")
+    };
+    let resumed = admin.session_from(&token).unwrap().bucket(bucket.name());
+    assert_eq!(keys(&resumed, newest).await, [last]);
+    for node in 0..3 {
+        let examined = metric_of(&cluster, node, "annulet_scan_examined_records_total").await;
+        assert!(examined < 100.0, "{examined}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletes_of_many_keys_scan_at_the_write_level() {
+    let options = Options {
+        limits: "repair_ms = 3600000\ndeliver_ms = 3600000".into(),
+        ..Options::servers(3)
+    };
+    let cluster = Cluster::start_with(options).await;
+    let reading_one = BucketSpec {
+        read_level: Some(Level::One),
+        ..spec(Mode::Lww)
+    };
+    let admin = cluster.admin().await;
+    admin.create_bucket_with("b", &reading_one).await.unwrap();
+    let (writer, relays) = cluster.relayed_client().await;
+    relays[0].set(Passage::Refused);
+    for group in ["a", "b", "c"] {
+        fill(&writer.bucket("b"), &names(group, 3)).await;
+    }
+    // The replica without the keys answers first.
+    let (client, relays) = cluster.relayed_client().await;
+    let slow = Duration::from_millis(20);
+    relays[1..].iter().for_each(|one| one.delay(slow));
+    let bucket = client.bucket("b");
+    for _ in 0..20 {
+        bucket.put("warm", "").await.unwrap();
+        bucket.exists("warm").await.unwrap();
+    }
+    assert_eq!(bucket.delete_prefix("a/").await.unwrap(), 3);
+    assert_eq!(bucket.delete_group("b").await.unwrap(), 3);
+    assert_eq!(bucket.clear().await.unwrap(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletes_of_many_keys_end_while_a_writer_appends_to_the_group() {
+    let cluster = Cluster::start(3).await;
+    let bucket = grouped(&cluster.admin().await, Mode::Lww).await;
+    let (client, relays) = cluster.relayed_client().await;
+    // The writer is far quicker, so a scan that follows it never ends.
+    let slow = Duration::from_millis(50);
+    relays.iter().for_each(|one| one.delay(slow));
+    let deleting = client.bucket(bucket.name());
+    let others: Vec<_> = (0..20).map(|at| Bytes::from(format!("{at}/"))).collect();
+    for (group, clears) in [("a", false), ("b", true)] {
+        let old = names(group, 600);
+        fill(&bucket, &old).await;
+        fill(&bucket, &others).await;
+        let append = async {
+            for batch in 0..2_000 {
+                fill(&bucket, &names(&format!("{group}/z{batch:04}"), 50)).await;
+            }
+        };
+        let delete = async {
+            if clears {
+                deleting.clear().await
+            } else {
+                deleting.delete_group(group).await
+            }
+        };
+        tokio::select! {
+            () = append => panic!("the deletes have followed the writer"),
+            deleted = delete => assert!(deleted.unwrap() >= 600),
+        }
+        let left = async |keys: Vec<Bytes>| {
+            let found = bucket.multi_get(keys).await.into_iter();
+            found.filter_map(Result::unwrap).count()
+        };
+        assert_eq!(left(old).await, 0);
+        assert_eq!(left(others.clone()).await, if clears { 0 } else { 20 });
     }
 }
 

@@ -53,9 +53,13 @@ impl Runner<'_> {
     pub(super) fn delete_many(&mut self, step: &Value) -> Done {
         let bucket = self.bucket(step)?;
         let options = self.writing(step);
-        let deleted = match step.get("prefix") {
-            Some(prefix) => wait(bucket.delete_prefix(self.key(step, prefix), options))?,
-            None => wait(bucket.clear(options))?,
+        let deleted = match (step.get("prefix"), step.get("group")) {
+            (Some(prefix), _) => {
+                let across_groups = flag(step, "across_groups");
+                wait(bucket.delete_prefix(self.key(step, prefix), across_groups, options))?
+            }
+            (None, Some(group)) => wait(bucket.delete_group(self.key(step, group), options))?,
+            (None, None) => wait(bucket.clear(options))?,
         };
         part("deleted", Item::Number(deleted))
     }

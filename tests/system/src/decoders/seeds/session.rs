@@ -23,6 +23,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let seen = |key_id, known| Seen {
         id: KeyId(key_id),
         group: None,
+        key: None,
         bucket: None,
         known,
     };
