@@ -3,7 +3,7 @@
 // A store for express-rate-limit. express-rate-limit.d.ts documents it.
 
 const { Connection, OutageLog, asObject, refuseInexact } = require('./store.cjs')
-const { INCREMENT, prefixOf, storedKey } = require('./store.cjs')
+const { INCREMENT, clampedTime, prefixOf, storedKey } = require('./store.cjs')
 
 /** @import { AnnuletError, Bucket } from './index.js' */
 
@@ -107,7 +107,7 @@ class RateLimitStore {
   async #addApproximately(bucket, key, by, windowMs = this.#windowMs) {
     const entry = await bucket.get(this.#key(key))
     const value = Number(entry?.text() ?? 0) + by
-    const expiresAtMs = entry?.expiresAtMs ?? Date.now() + windowMs
+    const expiresAtMs = clampedTime(entry?.expiresAtMs ?? Date.now() + windowMs)
     if (value >= 0) await bucket.put(this.#key(key), String(value), { expiresAtMs })
     return { value, expiresAtMs }
   }

@@ -4,7 +4,7 @@
 
 const { RateLimitStore } = require('./express-rate-limit.cjs')
 const { report } = require('./sessions.cjs')
-const { INCREMENT } = require('./store.cjs')
+const { INCREMENT, keyText } = require('./store.cjs')
 
 /** @import { RateLimitInfo, RateLimitStoreOptions } from './express-rate-limit.js' */
 /** @import { Callback } from './sessions.cjs' */
@@ -39,17 +39,17 @@ function rateLimitStore(options = {}) {
 
     /** @type {(key: string, callback: Callback, windowMs: number) => void} */
     incr(key, callback, windowMs) {
-      report(callback, counters[INCREMENT](this.#scope + key, windowMs).then(state))
+      report(callback, counters[INCREMENT](this.#scope + keyText(key), windowMs).then(state))
     }
 
     /** @type {(key: string, callback: Callback) => void} */
     read(key, callback) {
-      report(callback, counters.get(this.#scope + key).then(state))
+      report(callback, counters.get(this.#scope + keyText(key)).then(state))
     }
 
     /** @type {(key: string, callback: Callback) => void} */
     decr(key, callback) {
-      report(callback, this.#refund(this.#scope + key))
+      report(callback, this.#refund(this.#scope + keyText(key)))
     }
 
     /** @param {string} key */

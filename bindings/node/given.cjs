@@ -90,7 +90,8 @@ function write(bytes, at, text) {
 function value(given) {
   if (areBytes(given)) return given
   if (typeof given === 'string') return Buffer.from(wellFormed('a value', given, ', or pass bytes'))
-  throw wrong('a value must be a string, a Buffer or a Uint8Array', given)
+  const { message } = wrong('a value must be a string, a Buffer or a Uint8Array', given)
+  throw new TypeError(`${message}: to store it as JSON, use \`putJson\``)
 }
 
 /** A value as JSON. */
@@ -100,18 +101,28 @@ function json(given) {
   return Buffer.from(made)
 }
 
-/** A replacer that refuses what `JSON.stringify` would write as `null` or `{}`. */
-function refuseLoss(_, part) {
+/** A replacer that refuses what `JSON.stringify` would write as `null` or without its contents. */
+function refuseLoss(name, part) {
   if (typeof part === 'number' && !Number.isFinite(part)) {
     throw new TypeError(`JSON has no number ${part}: store it as text, or use null`)
   }
-  if (typeof part !== 'object' || part === null || Array.isArray(part)) return part
-  // A built-in object, such as an `Error` or a `RegExp`, keeps its contents outside its properties.
-  const isBuiltIn = Object.prototype.toString.call(part) !== '[object Object]'
-  if (!isBuiltIn || isBoxedPrimitive(part) || ArrayBuffer.isView(part)) return part
-  if (!isMap(part) && !isSet(part) && Object.keys(part).length > 0) return part
-  const advice = 'convert it to an array, a plain object or text first'
+  // `part` is the result of `toJSON`.
+  if (part === null && isDate(this[name])) {
+    throw new TypeError('JSON has no invalid date: pass a valid one, or use null')
+  }
+  if (typeof part !== 'object' || part === null || !losesContents(part)) return part
+  const advice = 'convert it to an array, a plain object or text first, or give it `toJSON`'
   throw new TypeError(`JSON would lose the contents of this ${kind(part)}: ${advice}`)
+}
+
+/** Whether an object keeps its contents outside its enumerable properties. */
+function losesContents(part) {
+  if (Array.isArray(part) || isBoxedPrimitive(part) || ArrayBuffer.isView(part)) return false
+  if (isMap(part) || isSet(part) || Error.isError(part) || part instanceof Error) return true
+  // A plain object of another realm has another `Object.prototype`.
+  const isPlain = Object.getPrototypeOf(Object.getPrototypeOf(part) ?? part) === null
+  const isBuiltIn = Object.prototype.toString.call(part) !== '[object Object]'
+  return (isBuiltIn || !isPlain) && Object.keys(part).length === 0
 }
 
 /** A value that Annulet encoded, which is never text. */
@@ -146,9 +157,28 @@ function amount64(given) {
   throw new RangeError('an amount must be a signed 64-bit integer')
 }
 
-function duration(name, given) {
+function size(name, given) {
   if (typeof given === 'number') return given
   throw wrong(`${name} must be a number`, given)
+}
+
+/** Milliseconds, from a number or a `Temporal.Duration`. */
+function duration(name, given) {
+  if (temporalType(given) !== 'Duration') return size(name, given)
+  if (given.years === 0 && given.months === 0 && given.weeks === 0) {
+    return given.total('milliseconds')
+  }
+  throw new RangeError(`${name} has years, months or weeks: pass days or shorter units`)
+}
+
+function optionalDuration(name, given) {
+  return given === undefined ? undefined : duration(name, given)
+}
+
+/** By its tag, which the values of a polyfill have too. */
+function temporalType(given) {
+  if (typeof given !== 'object') return undefined
+  return /^Temporal\.(\w+)$/.exec(given?.[Symbol.toStringTag])?.[1]
 }
 
 function strings(name, given) {
@@ -207,7 +237,10 @@ function whole(name, given) {
 }
 
 function moment(name, given) {
-  return number(name, isDate(given) ? given.getTime() : given)
+  const type = temporalType(given)
+  if (type === undefined) return number(name, isDate(given) ? given.getTime() : given)
+  if (type === 'Instant' || type === 'ZonedDateTime') return given.epochMilliseconds
+  throw wrong(`${name} must be a number, a Date, an Instant or a ZonedDateTime`, given)
 }
 
 function flag(name, given) {
@@ -250,7 +283,7 @@ const TAKERS = {
   checkOneIn: whole,
   circuitBreaker: flag,
   clientsUpgraded: flag,
-  connectTimeoutMs: number,
+  connectTimeoutMs: optionalDuration,
   connectionsMax: whole,
   context: bytes,
   // As a scan tells it: `null` is the beginning.
@@ -259,10 +292,10 @@ const TAKERS = {
   evict: optionalFlag,
   expiresAtMs: moment,
   failover: flag,
-  graceMs: number,
+  graceMs: optionalDuration,
   groupBy: text,
   groupMaxBytes: number,
-  idleAfterMs: number,
+  idleAfterMs: optionalDuration,
   ifAbsent: flag,
   keepTtl: flag,
   key: text,
@@ -271,7 +304,7 @@ const TAKERS = {
   limit: whole,
   locks: text,
   maxBytes: number,
-  maxStaleMs: number,
+  maxStaleMs: optionalDuration,
   merge: text,
   mode: text,
   mustExist: flag,
@@ -286,12 +319,12 @@ const TAKERS = {
   seeds: strings,
   signal,
   stale: flag,
-  startAfter: optionalKey,
+  startAfter: (name, given) => optionalKey(name, given ?? undefined),
   throwOnError: optionalFlag,
-  timeoutMs: number,
-  ttlMs: number,
+  timeoutMs: optionalDuration,
+  ttlMs: optionalDuration,
   url: text,
-  waitMs: number,
+  waitMs: optionalDuration,
   writeLevel: text,
   zone: text,
 }
@@ -363,7 +396,7 @@ module.exports = {
   keys,
   options,
   packed,
-  size: duration,
+  size,
   stored,
   value,
   words,

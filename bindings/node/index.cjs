@@ -79,11 +79,11 @@ const ORIGIN = Symbol.for('annulet.origin')
 /** Options that were read already. */
 const asRead = (options) => options
 
-/** Runs a multi-key call like `run`, and rejects if a key fails. A read does so only on request. */
+/** Runs a multi-key call like `run`, and rejects if a key fails. */
 async function runMulti(take, given, show, start) {
   const options = take(given)
   const results = await run(asRead, options, show, start)
-  if (!(options.throwOnError ?? take !== multiGetting)) return results
+  if (options.throwOnError === false) return results
   const errors = results.filter((result) => result instanceof AnnuletError)
   if (errors.length === 0) return results
   throw failedKeys(errors, results)

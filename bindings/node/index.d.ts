@@ -21,6 +21,9 @@ export type Key = string | Uint8Array
 /** A value of at most 16 MiB by default. A string is stored as UTF-8. */
 export type Value = string | Uint8Array
 
+/** A number of milliseconds, or a `Temporal.Duration` in days or shorter units. */
+export type Milliseconds = number | { total(unit: 'milliseconds'): number }
+
 /** A consistency level: how many replicas must answer. `r=2,w=2` gives explicit counts. */
 export type Level =
   | 'one'
@@ -260,7 +263,7 @@ export interface TimedOptions extends CallOptions {
    * The deadline of the whole call, 1 to 600,000. Without it, a call in a burst can queue before
    * the client's timeout starts. In a scan it applies to each request for part of a page.
    */
-  timeoutMs?: number | undefined
+  timeoutMs?: Milliseconds | undefined
 }
 
 export interface LevelOptions extends TimedOptions {
@@ -275,9 +278,9 @@ export interface ReadOptions extends LevelOptions {
 
 export interface ExpiryOptions {
   /** The time to live. The default is the bucket's TTL, and `Infinity` never expires. */
-  ttlMs?: number | undefined
+  ttlMs?: Milliseconds | undefined
   /** The expiry time in Unix milliseconds. It cannot be combined with `ttlMs`. */
-  expiresAtMs?: number | Date | undefined
+  expiresAtMs?: number | Date | { readonly epochMilliseconds: number } | undefined
 }
 
 export interface WriteOptions extends LevelOptions, ExpiryOptions {
@@ -309,17 +312,17 @@ export interface UpdateOptions extends ConditionOptions {
 
 export interface FillOptions extends LevelOptions {
   /** The TTL of a computed value. The default is the bucket's. */
-  ttlMs?: number | undefined
+  ttlMs?: Milliseconds | undefined
   /** The name of a strong bucket, so that usually only one of all clients computes. */
   locks?: string | undefined
-  /** How long to wait for other computations before computing too, by default 10 seconds. */
-  waitMs?: number | undefined
+  /** How long a computation may take before one waiting call computes too, by default 10 s. */
+  waitMs?: Milliseconds | undefined
 }
 
 export interface MultiOptions {
   /**
    * If keys fail, wait for the others and reject with an error that has the `results` of all keys.
-   * Otherwise errors are returned among the results. The default is true, except in `multiGet`.
+   * Otherwise errors are returned among the results. The default is true.
    */
   throwOnError?: boolean | undefined
 }
@@ -336,7 +339,7 @@ export interface MultiDeleteOptions extends LevelOptions, MultiOptions {}
 /** The limits of a near cache, for `Bucket.cached`. */
 export interface NearCacheOptions {
   /** How long the result of a read is reused after that read started: 1 ms to 24 hours. */
-  maxStaleMs: number
+  maxStaleMs: Milliseconds
   /** The size of the cache, at least 1,024. */
   maxBytes: number
 }
@@ -349,7 +352,7 @@ export interface IncrementOptions extends TimedOptions, ExpiryOptions {
 
 export interface LockOptions extends CallOptions {
   /** How long to wait for the lock. 0 makes one attempt, and `Infinity` waits without limit. */
-  timeoutMs?: number | undefined
+  timeoutMs?: Milliseconds | undefined
 }
 
 export interface ScanOptions extends LevelOptions {
@@ -359,7 +362,7 @@ export interface ScanOptions extends LevelOptions {
    */
   prefix?: Key | undefined
   /** In a group, start after this key, which need not exist. */
-  startAfter?: Key | undefined
+  startAfter?: Key | null | undefined
   /** In a group, return the keys in descending order. */
   reverse?: boolean | undefined
   /** End after this many keys, at least 1. */
@@ -382,11 +385,11 @@ export interface CreateBucketOptions extends CallOptions {
   /** The default consistency level of writes, otherwise `quorum`. */
   writeLevel?: Level | undefined
   /** The default TTL. Without it, values do not expire by default. */
-  ttlMs?: number | undefined
+  ttlMs?: Milliseconds | undefined
   /** Only for mode `siblings`. It cannot be changed later. */
   merge?: Merge | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
-  graceMs?: number | undefined
+  graceMs?: Milliseconds | undefined
   /** The limit on the keys and values in one copy of the bucket: at least 1,024. */
   maxBytes?: number | undefined
   /** Evict values at `maxBytes` instead of refusing writes. Only for mode `lww`. */
@@ -412,9 +415,9 @@ export interface SetBucketOptions extends CallOptions {
   /** The default consistency level of writes. */
   writeLevel?: Level | undefined
   /** The default TTL. `Infinity` removes it. */
-  ttlMs?: number | undefined
+  ttlMs?: Milliseconds | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
-  graceMs?: number | undefined
+  graceMs?: Milliseconds | undefined
   /** The new size limit. `Infinity` removes it. */
   maxBytes?: number | undefined
   /** Whether to evict values at the limit. `false` turns the limit into a quota. */
@@ -457,9 +460,9 @@ export interface ConnectOptions extends CallOptions {
   /** Contact no node until the first call, which then connects within its own timeout. */
   lazy?: boolean | undefined
   /** Retry connecting for this long, 1 to 600,000. Without it there is one attempt. */
-  connectTimeoutMs?: number | undefined
+  connectTimeoutMs?: Milliseconds | undefined
   /** The default timeout of calls, 1 to 600,000; otherwise 2,000. */
-  timeoutMs?: number | undefined
+  timeoutMs?: Milliseconds | undefined
   /** The default consistency level of calls; otherwise the bucket's. */
   level?: Level | undefined
   /** The client's zone. Replicas there are asked first. */
@@ -469,7 +472,7 @@ export interface ConnectOptions extends CallOptions {
   /** The maximum number of open connections. */
   connectionsMax?: number | undefined
   /** How long an unused connection stays open, at least 1,000; by default 60,000. */
-  idleAfterMs?: number | undefined
+  idleAfterMs?: Milliseconds | undefined
   /** One read at level `one` in this many triggers read repair; by default 10. 0 disables that. */
   checkOneIn?: number | undefined
   /** Fail calls at once after their replicas have been unreachable for `timeoutMs`. */
@@ -687,7 +690,7 @@ export declare class Bucket {
    * after the timeout. If its holder dies, it is free again after `ttlMs`: 100 ms to 24 hours.
    * Locks are not reentrant.
    */
-  lock(name: Key, ttlMs: number, options?: LockOptions): Promise<Lock>
+  lock(name: Key, ttlMs: Milliseconds, options?: LockOptions): Promise<Lock>
   /**
    * Changes a value's expiry time. Returns `null` if the key is absent.
    *
@@ -738,7 +741,7 @@ export declare class Bucket {
   /** Reads many keys, and returns an entry or `null` for each. Rejects if a key fails. */
   multiGet(
     keys: Iterable<Key>,
-    options: MultiGetOptions & { throwOnError: true },
+    options?: MultiGetOptions & { throwOnError?: true },
   ): Promise<(Entry | null)[]>
   /** Reads many keys, and returns an entry, `null` or an error for each, in order. */
   multiGet(keys: Iterable<Key>, options?: MultiGetOptions): Promise<(Entry | AnnuletError | null)[]>
@@ -775,7 +778,7 @@ export declare class Bucket {
    */
   cached(options: NearCacheOptions): Bucket
   /** The same as `cached({ maxStaleMs, maxBytes })`. */
-  cached(maxStaleMs: number, maxBytes: number): Bucket
+  cached(maxStaleMs: Milliseconds, maxBytes: number): Bucket
   /**
    * Iterates over the current state of a key and then later ones. It may skip states, but never
    * returns to an older one. Aborting the signal closes the watch, and the loop throws its reason.

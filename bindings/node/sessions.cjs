@@ -6,7 +6,7 @@ const { isDeepStrictEqual } = require('node:util')
 const { reconcile } = require('./changes.cjs')
 const { AnnuletError } = require('./index.cjs')
 const { log } = require('./log.cjs')
-const { Connection, asObject, prefixOf, refuseInexact } = require('./store.cjs')
+const { Connection, asObject, clampedTime, prefixOf, refuseInexact } = require('./store.cjs')
 
 /** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
 /** @typedef {(error: unknown, result?: any) => void} Callback */
@@ -80,7 +80,7 @@ class Lifetime {
    */
   expiry(cookie) {
     if (!cookie?.expires) return { ttlMs: this.#ttlMs + this.intervalMs(cookie) }
-    return { expiresAtMs: new Date(this.expiresAtMs(cookie)) }
+    return { expiresAtMs: new Date(clampedTime(this.expiresAtMs(cookie))) }
   }
 
   /**

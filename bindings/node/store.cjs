@@ -16,6 +16,8 @@ const READABLE_BYTES = 256
 const HASH_MARKER = 0xff
 /** The errors of a cluster that is down or busy, as opposed to misconfigured. */
 const OUTAGE_CODES = ['Unavailable', 'Timeout', 'Overloaded']
+const YEAR_1974_MS = Date.UTC(1974)
+const YEAR_10000_MS = Date.UTC(10_000)
 const LOG_INTERVAL_MS = 10_000
 /** The method of `RateLimitStore` that takes the window with each call, as Fastify gives it. */
 const INCREMENT = Symbol('increment')
@@ -179,12 +181,36 @@ function prefixOf(adapter, namespace = '') {
  * @param {string} key
  */
 function storedKey(prefix, key) {
-  const whole = prefix + key
+  const whole = prefix + keyText(key)
   if (Buffer.byteLength(whole) <= KEY_BYTES_MAX && !/\p{Surrogate}/u.test(whole)) return whole
   const readable = Buffer.from(whole).subarray(0, Math.max(READABLE_BYTES, prefix.length))
   // UTF-16 keeps unpaired surrogates distinct.
   const hash = createHash('sha256').update(whole, 'utf16le').digest('hex')
   return Buffer.concat([readable, Buffer.of(HASH_MARKER), Buffer.from(hash)])
+}
+
+/**
+ * The text of a key that an application's callback has given. Objects without a text of their own
+ * would all share one key.
+ *
+ * @param {unknown} key
+ * @returns {string}
+ */
+function keyText(key) {
+  if (Array.isArray(key)) key.forEach(keyText)
+  const isObject = typeof key === 'object' && key !== null
+  const hasText = !isObject || (key.toString && key.toString !== Object.prototype.toString)
+  if (hasText && typeof key !== 'function') return String(key)
+  throw new TypeError('a key must be a string or a number: return one from the key generator')
+}
+
+/**
+ * An expiry time that the client accepts, for one that comes from a cookie or a stored value.
+ *
+ * @param {number} atMs
+ */
+function clampedTime(atMs) {
+  return atMs < YEAR_1974_MS ? 0 : Math.min(atMs, YEAR_10000_MS)
 }
 
 /** @param {string | Buffer} stored A result of `storedKey`, or a key from a scan. */
@@ -210,7 +236,9 @@ module.exports = /** @type {const} */ ({
   INCREMENT,
   OutageLog,
   asObject,
+  clampedTime,
   isHashed,
+  keyText,
   prefixOf,
   refuseInexact,
   storedKey,

@@ -38,10 +38,7 @@ impl<'py> FromPyObject<'_, 'py> for Key {
         }
         match object.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(Bytes::copy_from_slice(bytes.as_bytes()))),
-            Err(_) => Ok(Self(copy_buffer(
-                &object,
-                "a key must be str or bytes-like",
-            )?)),
+            Err(_) => copy_buffer(&object, "a key must be str or bytes-like", "").map(Self),
         }
     }
 }
@@ -55,10 +52,10 @@ impl<'py> FromPyObject<'_, 'py> for Value {
         }
         match object.cast::<PyString>() {
             Ok(text) => Ok(Self(copied(&text.encode_utf8()?))),
-            Err(_) => Ok(Self(copy_buffer(
-                &object,
-                "a value must be str or bytes-like",
-            )?)),
+            Err(_) => {
+                let advice = ": to store it as JSON, use `put_json`";
+                copy_buffer(&object, "a value must be str or bytes-like", advice).map(Self)
+            }
         }
     }
 }
@@ -78,7 +75,7 @@ impl<'py> FromPyObject<'_, 'py> for Binary {
     fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         match object.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(copied(&bytes))),
-            Err(_) => Ok(Self(copy_buffer(&object, "a value must be bytes-like")?)),
+            Err(_) => copy_buffer(&object, "a value must be bytes-like", "").map(Self),
         }
     }
 }
@@ -96,12 +93,12 @@ fn copied(bytes: &Bound<'_, PyBytes>) -> Bytes {
 }
 
 /// Copies the current contents of a bytes-like object.
-fn copy_buffer(object: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
+fn copy_buffer(object: &Bound<'_, PyAny>, expected: &str, advice: &str) -> PyResult<Bytes> {
     let py = object.py();
     let wrong = || {
         let name = object.get_type().name().map(|name| name.to_string());
         let name = name.unwrap_or_else(|_| "an unknown type".into());
-        PyTypeError::new_err(format!("{expected}, not {name}"))
+        PyTypeError::new_err(format!("{expected}, not {name}{advice}"))
     };
     let view = match PyMemoryView::from(object) {
         Ok(view) => view,

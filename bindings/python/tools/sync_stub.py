@@ -83,8 +83,8 @@ def blocking(text: str) -> str:
         text = text.replace(f"__a{name}__", f"__{name}__")
     text = text.replace("__anext__", "__next__").replace("def aclose(", "def close(")
     # Only the blocking watch has `next`, because asyncio has its own timeouts.
-    step = "    def __next__(self) -> WatchEvent: ...\n"
-    timed = "    def next(self, timeout: _Duration | None = None) -> WatchEvent | None: ...\n"
+    step = "    def __next__(self) -> _Event: ...\n"
+    timed = "    def next(self, timeout: _Duration | None = None) -> _Event | None: ...\n"
     text = text.replace(step, step + timed)
     return "# Made by tools/sync_stub.py from __init__.pyi.\n" + text
 

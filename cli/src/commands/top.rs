@@ -19,6 +19,10 @@ use std::time::Duration;
 
 /// The most nodes that take their samples at a time.
 pub(crate) const CONCURRENT_MAX: usize = 128;
+/// A longer key is shortened, because it may be a secret.
+const SHOWN_BYTES_MAX: usize = 24;
+/// How much of its start and its end remains.
+const KEPT_BYTES: (usize, usize) = (16, 4);
 
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
@@ -33,6 +37,9 @@ pub(crate) struct TopArgs {
     /// Sample only this node, by address or id; can be repeated
     #[arg(long)]
     node: Vec<String>,
+    /// Do not shorten long keys. A session's key can work as its cookie
+    #[arg(long)]
+    full_keys: bool,
 }
 
 const AFTER_HELP: &str = "\
@@ -146,20 +153,20 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
     }
     load::print("bucket", &buckets)?;
     load::print("certificate", &certificates)?;
-    print(
-        "Hottest keys, on their busiest nodes",
-        &view,
-        &hottest,
-        seconds,
-    )?;
+    let title = "Hottest keys, on their busiest nodes";
+    print(title, &view, &hottest, args)?;
     output::line("")?;
     let title = if is_complete {
         "Largest keys"
     } else {
         "Largest keys in a random sample"
     };
-    print(title, &view, &largest, seconds)?;
-    print_groups(&view, &groups, are_groups_sampled)?;
+    print(title, &view, &largest, args)?;
+    print_groups(&view, &groups, are_groups_sampled, args)?;
+    let mut shown = hottest.iter().chain(&largest).chain(&groups);
+    if !args.full_keys && shown.any(|(usage, _)| usage.key.len() > SHOWN_BYTES_MAX) {
+        output::note("long keys are shortened, because they may be secrets: see --full-keys");
+    }
     for (node, error) in errors {
         output::note(&format!("no sample from {node}: {}", error.message()));
     }
@@ -223,7 +230,7 @@ fn groups_to_json(view: &View, groups: &Ranking<'_>) -> Vec<Value> {
 }
 
 /// Prints nothing for a cluster without groups.
-fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool) -> Result<(), Failure> {
+fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool, args: &TopArgs) -> Result<(), Failure> {
     if groups.is_empty() {
         return Ok(());
     }
@@ -239,7 +246,7 @@ fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool) -> Result<()
         let limit = view.groups(usage.bucket);
         vec![
             bucket_name(view, usage.bucket),
-            output::brief(&usage.key),
+            shown_key(&usage.key, args),
             BinaryBytes(usage.bytes).to_string(),
             limit.map_or_else(String::new, |one| BinaryBytes(one.max_bytes).to_string()),
             node.address.clone(),
@@ -248,7 +255,8 @@ fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool) -> Result<()
     output::table(&rows)
 }
 
-fn print(title: &str, view: &View, keys: &Ranking<'_>, seconds: f64) -> Result<(), Failure> {
+fn print(title: &str, view: &View, keys: &Ranking<'_>, args: &TopArgs) -> Result<(), Failure> {
+    let seconds = args.duration.as_secs_f64();
     if keys.is_empty() {
         return output::line(&format!("{title}: none"));
     }
@@ -258,7 +266,7 @@ fn print(title: &str, view: &View, keys: &Ranking<'_>, seconds: f64) -> Result<(
     rows.extend(keys.iter().map(|(usage, node)| {
         vec![
             bucket_name(view, usage.bucket),
-            output::brief(&usage.key),
+            shown_key(&usage.key, args),
             format!("{:.1}", usage.reads as f64 / seconds),
             format!("{:.1}", usage.writes as f64 / seconds),
             BinaryBytes(usage.bytes).to_string(),
@@ -266,4 +274,12 @@ fn print(title: &str, view: &View, keys: &Ranking<'_>, seconds: f64) -> Result<(
         ]
     }));
     output::table(&rows)
+}
+
+fn shown_key(key: &[u8], args: &TopArgs) -> String {
+    if args.full_keys || key.len() <= SHOWN_BYTES_MAX {
+        return output::brief(key);
+    }
+    let (start, end) = (&key[..KEPT_BYTES.0], &key[key.len() - KEPT_BYTES.1..]);
+    format!("{}...{}", output::brief(start), output::brief(end))
 }

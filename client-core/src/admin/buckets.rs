@@ -250,28 +250,43 @@ impl Client {
             name: name.clone(),
             number: None,
         });
+        // This needs no role, so an application can start with the same call in production.
+        if let Some(found) = self.existing_if_absent(&name, spec).await {
+            return found;
+        }
         self.check_groups(spec).await?;
         let made = self.change(create).await;
         let is_conflict = |error: &Error| error.kind() == ErrorKind::Conflict;
         if made.as_ref().err().is_none_or(is_conflict) {
             self.shared().forget_missing(&name).await;
         }
-        if spec.if_absent
-            && made.as_ref().is_err_and(is_conflict)
-            && let Ok(existing) = self.existing(&name).await
-        {
-            let separator = self.view().groups(existing.number).map(|one| one.separator);
-            let advice = match separator {
-                _ if existing.mode != spec.mode.unwrap_or(Mode::Lww) => {
-                    format!("its mode is {}, which cannot change", existing.mode)
-                }
-                _ if separator == spec.group_by => return Ok(existing),
-                Some(other) => format!("it groups its keys by {other:?}, which cannot change"),
-                None => "it has no group separator, which cannot change".into(),
-            };
-            return made.map_err(|error| error.with_advice(&advice));
+        if made.as_ref().is_err_and(is_conflict) {
+            return self.existing_if_absent(&name, spec).await.unwrap_or(made);
         }
         made
+    }
+
+    /// The result of a creation with `if_absent`, if the bucket exists.
+    async fn existing_if_absent(
+        &self,
+        name: &str,
+        spec: &BucketSpec,
+    ) -> Option<Result<BucketPolicy>> {
+        if !spec.if_absent {
+            return None;
+        }
+        let existing = self.existing(name).await.ok()?;
+        let difference = match self.view().groups(existing.number).map(|one| one.separator) {
+            _ if existing.mode != spec.mode.unwrap_or(Mode::Lww) => {
+                format!("its mode is {}", existing.mode)
+            }
+            separator if separator == spec.group_by => return Some(Ok(existing)),
+            Some(other) => format!("it groups its keys by {other:?}"),
+            None => "it has no group separator".into(),
+        };
+        let why = format!("bucket `{name}` already exists: {difference}, which cannot change");
+        let error = Error::new(ErrorKind::Conflict, why);
+        Some(Err(error.with_outcome(Outcome::NotApplied)))
     }
 
     /// Refuses group settings while a node may be too old, because it would ignore them.

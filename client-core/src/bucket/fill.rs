@@ -25,6 +25,8 @@ use turns::{Turn, Waited};
 const LOCK_TTL: Duration = Duration::from_secs(5);
 /// While another client has the lock, the key is read this often.
 const LOCK_POLL: Duration = Duration::from_millis(100);
+/// How much the observed time for which a client has had the lock can differ from the real one.
+const LOCK_SLACK: Duration = Duration::from_millis(500);
 
 /// Options of [`Bucket::get_or_compute_with`]. Build it with `..Default::default()`, since it may
 /// gain fields.
@@ -38,7 +40,7 @@ pub struct FillOptions {
     pub timeout: Option<Duration>,
     /// The name of a strong bucket. With a lock there, usually only one of all clients computes.
     pub locks: Option<String>,
-    /// How long to wait for other computations before computing too; `None`: 10 seconds.
+    /// How long a computation may take before one waiting call computes too; `None`: 10 seconds.
     pub wait: Option<Duration>,
 }
 
@@ -154,7 +156,8 @@ impl Bucket {
             key,
             options: options.clone(),
             lock: None,
-            lock_holders: Vec::new(),
+            lock_holder: None,
+            brief_holders: 0,
             stamp: None,
             computed_us: 0,
         });
@@ -207,8 +210,10 @@ pub(crate) struct Fill {
     options: FillOptions,
     /// Dropping it releases the lock.
     lock: Option<oneshot::Sender<()>>,
-    /// The claims of the other clients that have had the lock meanwhile.
-    lock_holders: Vec<Bytes>,
+    /// The claim of the other client that has the lock, and when it was first seen.
+    lock_holder: Option<(Option<Bytes>, u64)>,
+    /// How many holders have released the lock early, and left no value.
+    brief_holders: u8,
     turn: Turn,
     /// `None`: the value cannot be stored.
     stamp: Option<Stamp>,
@@ -219,7 +224,6 @@ pub(crate) struct Fill {
 impl Fill {
     async fn prepare(mut self: Box<Self>, called_us: u64, is_reachable: bool) -> Result<Lookup> {
         let wait = self.options.wait.unwrap_or(Duration::from_millis(WAIT_MS));
-        let queued_us = self.now_us();
         let has_turn = match self.turn.take(wait, called_us).await {
             // A session must read a stored value itself, to record its version.
             Waited::Served(entry) if self.bucket.session.is_none() || entry.version.is_empty() => {
@@ -230,8 +234,7 @@ impl Fill {
         };
         let mut should_read = is_reachable;
         while should_read {
-            let is_patient = has_turn && Duration::from_micros(self.now_us() - queued_us) < wait;
-            should_read = is_patient && self.should_await_lock(wait).await;
+            should_read = has_turn && self.should_await_lock(wait).await;
             let fresh_at = FreshAt(self.now_us());
             let Some(read) = self.bucket.unless_outage(self.read().await)? else {
                 break;
@@ -282,13 +285,24 @@ impl Fill {
             Err(error) if error.kind() == ErrorKind::Conflict => {
                 let found = locks.get_bytes(name.into(), &ReadOptions::default()).await;
                 let claim = found.ok().flatten().map(|entry| entry.value);
-                let is_new = |claim: &Bytes| !self.lock_holders.contains(claim);
-                self.lock_holders.extend(claim.filter(is_new));
-                return self.lock_holders.len() <= EMPTY_TURNS_MAX.into();
+                return self.should_await_holder(claim, wait);
             }
             Err(error) => self.bucket.warn_of_fill("computing without a lock", &error),
         }
         false
+    }
+
+    /// A holder releases the lock after `wait`, so that one other client computes too.
+    fn should_await_holder(&mut self, claim: Option<Bytes>, wait: Duration) -> bool {
+        let now_us = self.now_us();
+        let (holder, seen_us) = self.lock_holder.get_or_insert((claim.clone(), now_us));
+        let held = Duration::from_micros(now_us - *seen_us);
+        if claim.is_none() || claim == *holder {
+            return held < wait.saturating_add(LOCK_SLACK);
+        }
+        self.brief_holders += u8::from(held.saturating_add(LOCK_SLACK) < wait);
+        self.lock_holder = Some((claim, now_us));
+        self.brief_holders < EMPTY_TURNS_MAX
     }
 
     /// A read that bypasses the near cache, and reports a tombstone's timestamp.

@@ -135,7 +135,7 @@ pub struct FillOptions {
     pub ttl_ms: Option<f64>,
     /// See [`crate::FillOptions::locks`].
     pub locks: Option<String>,
-    /// How long to wait for other computations, in milliseconds; infinite: without limit.
+    /// See [`crate::FillOptions::wait`], in milliseconds; infinite: without limit.
     pub wait_ms: Option<f64>,
     /// The level's name.
     pub level: Option<String>,
@@ -513,16 +513,25 @@ pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
     }
 }
 
+/// Refuses the dates that a time in the wrong unit gives.
 fn system_time(at_ms: f64) -> Result<u64> {
-    // 2^53, up to which an `f64` represents every integer.
-    const LAST: f64 = 9_007_199_254_740_992.0;
-    if (0.0..=LAST).contains(&at_ms) {
-        Ok(at_ms as u64)
+    const YEAR_1974_MS: f64 = 126_230_400_000.0;
+    // A day later, when that year has begun in every time zone.
+    const YEAR_10000_MS: f64 = 253_402_387_200_000.0;
+    let advice = if at_ms == 0.0 || (YEAR_1974_MS..YEAR_10000_MS).contains(&at_ms) {
+        return Ok(at_ms as u64);
+    } else if at_ms >= YEAR_10000_MS {
+        "it is after the year 9999: pass seconds since 1970 as `expires_at`, milliseconds as \
+         `expiresAtMs`, or an infinite TTL for a value that never expires"
+    } else if at_ms > 0.0 {
+        "it is before 1974: pass milliseconds since 1970 as `expiresAtMs`, seconds as \
+         `expires_at`, a duration as a TTL, or 0 for a value that has expired"
     } else {
-        Err(invalid(format!(
-            "invalid expiry time of {at_ms} ms since 1970: it must be 0 to 2^53 ms"
-        )))
-    }
+        "it must be 0, or a time in the years 1974 to 9999"
+    };
+    Err(invalid(format!(
+        "invalid expiry time of {at_ms} ms since 1970: {advice}"
+    )))
 }
 
 fn invalid(why: String) -> Error {
@@ -612,7 +621,7 @@ mod tests {
             },
             WriteOptions {
                 ttl_ms: Some(1.0),
-                expires_at_ms: Some(1.0),
+                expires_at_ms: Some(0.0),
                 ..none()
             },
         ];

@@ -70,11 +70,12 @@ impl Api {
         let query = Query::parse(request.uri.query(), &LIST_PARAMETERS)?;
         let limit = query.parsed("limit", limit)?;
         let limit = limit.unwrap_or(ScanOptions::default().page_entries);
+        let cursor = query.parsed("cursor", str::parse::<String>)?;
         let options = ScanOptions {
             keys_only: true,
             prefix: Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default()),
             page_entries: limit,
-            cursor: query.parsed("cursor", str::parse::<String>)?,
+            cursor: cursor.filter(|cursor| !cursor.is_empty()),
             level: query.parsed("level", str::parse)?,
             timeout: self.timeout,
             limit: Some(limit.into()),

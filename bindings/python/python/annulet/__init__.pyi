@@ -8,10 +8,11 @@ from collections.abc import (
     Iterable,
     Mapping,
 )
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from os import PathLike
 from types import TracebackType
-from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload
+from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload, type_check_only
 
 from typing_extensions import Buffer
 
@@ -589,21 +590,7 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
-        raise_on_error: Literal[False] = False,
-    ) -> _Call[list[Entry | Error | None]]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
-
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
-        """
-    @overload
-    def multi_get(
-        self,
-        keys: Iterable[_Key],
-        *,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        stale: bool = False,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> _Call[list[Entry | None]]:
         """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
 
@@ -732,12 +719,36 @@ class Bucket:
         default, or `local_quorum`, which uses only the client's region.
         """
 
+@type_check_only
+@dataclass(frozen=True)
+class _ValueEvent(WatchEvent):
+    state: Literal["value"]
+    entry: Entry = ...
+    error: None = None
+
+@type_check_only
+@dataclass(frozen=True)
+class _AbsentEvent(WatchEvent):
+    state: Literal["absent"]
+    entry: None = None
+    error: None = None
+
+@type_check_only
+@dataclass(frozen=True)
+class _UnavailableEvent(WatchEvent):
+    state: Literal["unavailable"]
+    entry: None = None
+    error: Error = ...
+
+# A test of `state` tells a type checker which fields are set.
+_Event: TypeAlias = _ValueEvent | _AbsentEvent | _UnavailableEvent
+
 class Watch:
     """A watch of one key. It closes if it is garbage collected."""
 
     def __init__(self, native: Any) -> None: ...
     def __aiter__(self) -> Watch: ...
-    async def __anext__(self) -> WatchEvent: ...
+    async def __anext__(self) -> _Event: ...
     async def aclose(self) -> None:
         """Stops the watch, and ends every loop over it."""
     async def __aenter__(self) -> Watch: ...

@@ -165,7 +165,7 @@ class BucketCalls:
         In an outage the value is computed and returned, with an empty `version`.
 
         - `locks`: the name of a strong bucket, so that usually only one of all clients computes.
-        - `wait`: how long to wait for other computations before computing too, by default 10 s.
+        - `wait`: how long a computation may take before one waiter computes too, by default 10 s.
         - `timeout`: applies to each read and write, and not to `compute`.
         """
         if not callable(compute):
@@ -322,10 +322,10 @@ class BucketCalls:
         """
         return self._run(self._native.resolve(key, op_id))
 
-    def multi_get(self, keys, *, level=None, timeout=None, stale=False, raise_on_error=False):
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+    def multi_get(self, keys, *, level=None, timeout=None, stale=False, raise_on_error=True):
+        """Reads many keys, and returns an `Entry` or `None` for each, in order.
 
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
+        If a key fails, it raises as `multi_put` does.
         """
         operation = self._native.multi_get(_many(keys), level, timeout, stale)
         return self._drive(_raising(operation)) if raise_on_error else self._run(operation)
@@ -538,6 +538,7 @@ class ClientCalls:
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
         - `if_absent`: return an existing bucket of this name, mode and separator, unchanged.
+          That needs no role.
         - `group_by`: one ASCII character. Keys that agree up to it form a group, which is stored
           together and can be scanned in order.
         - `group_max_bytes`: the limit on one copy of each group, by default 1 GiB.

@@ -66,13 +66,15 @@ class KeyTemplate:
         for field, spec, conversion in self._fields:
             try:
                 value = Formatter().get_field(field, (), bound.arguments)[0]
-                if _is_listed(value) and (not spec or isinstance(value, int)):
+                kind = unlisted_type(value)
+                if kind is None and (not spec or isinstance(value, int)):
                     texts.append(_text(value, spec, conversion))
                     continue
             except Exception as error:
                 raise NoKey(f"formatting {{{field}}} raised {type(error).__name__}") from error
             raise NoKey(
-                f"{{{field}}} has a type that the key cannot identify ({type(value).__name__}): "
+                f"{{{field}}} has a type that the key cannot identify "
+                f"({(kind or type(value)).__name__}): "
                 f"pass a plain value, or name a field that has one, such as {{{field}.id}}"
             )
         return self._join(texts)
@@ -108,14 +110,19 @@ def _quote(text: str) -> str:
     return quote(text, safe="", errors="surrogatepass")
 
 
-def _is_listed(value: Any) -> bool:
-    """A subclass is not listed, because it can have more state than its text shows."""
+def unlisted_type(value: Any) -> type | None:
+    """The type of the value, or of an element, if its text may not identify it.
+
+    A subclass is not listed, because it can have more state than its text shows.
+    """
     kind = type(value)
     if kind is dict or kind in _COLLECTIONS:
-        return all(map(_is_listed, value.items() if kind is dict else value))
+        kinds = map(unlisted_type, value.items() if kind is dict else value)
+        return next((one for one in kinds if one is not None), None)
     if kind is time:
-        return value.tzinfo is None
-    return kind in _PLAIN or kind in (Decimal, timedelta) or isinstance(value, Enum)
+        return None if value.tzinfo is None else kind
+    is_listed = kind in _PLAIN or kind in (Decimal, timedelta) or isinstance(value, Enum)
+    return None if is_listed else kind
 
 
 def _text(value: Any, spec: str, conversion: str | None) -> tuple[str, str]:

@@ -6,6 +6,7 @@ Each operation is written once, as a coroutine. Those of a blocking `Store` neve
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
@@ -22,6 +23,8 @@ _T = TypeVar("_T")
 
 # The shortest TTL that the client accepts, in seconds.
 _TTL_MIN = 0.001
+# The end of the expiry times that the client accepts. A TTL can reach beyond it.
+_YEAR_10000 = 253_402_300_800
 # The longest key that the client accepts.
 _KEY_BYTES_MAX = 4096
 # How much of a longer key stays readable, after the prefix.
@@ -322,8 +325,9 @@ class Store:
             count = _in_range(int(entry.value) + by, key)
         except ValueError:
             raise _not_integer(key) from None
-        ttl = float("inf") if entry.expires_at is None else None
-        put = self._bucket().put(self._key(key), b"%d" % count, ttl=ttl, expires_at=entry.expires_at)
+        at = entry.expires_at
+        expiry: dict[str, Any] = {"expires_at": at} if at and at < _YEAR_10000 else {"ttl": math.inf}
+        put = self._bucket().put(self._key(key), b"%d" % count, **expiry)
         self._refuse_siblings(await put)
         return count
 

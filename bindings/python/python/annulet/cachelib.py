@@ -9,6 +9,7 @@ import math
 import sys
 from collections.abc import Mapping
 from datetime import timedelta
+from inspect import isawaitable
 from typing import Any
 
 from cachelib import BaseCache
@@ -58,37 +59,37 @@ class AnnuletCache(BaseCache):
         self._store = lenient_if(ignore_exceptions, "ignore_exceptions", self._strict, _is_session)
 
     def get(self, key: str) -> Any:
-        return self._loads(finish(self._store.get(str(key), self._near(key))))
+        return self._loads(finish(self._store.get(_text(key), self._near(key))))
 
     def get_many(self, *keys: str) -> list[Any]:
-        entries = finish(self._store.get_many(map(str, keys), self._near(*keys)))
+        entries = finish(self._store.get_many(map(_text, keys), self._near(*keys)))
         return [self._loads(entry) for entry in entries]
 
     def has(self, key: str) -> bool:
-        return finish(self._store.exists(str(key)))
+        return finish(self._store.exists(_text(key)))
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         data = self.serializer.dumps(value)
-        return data is not None and finish(self._store.set(str(key), data, self._ttl(timeout)))
+        return data is not None and finish(self._store.set(_text(key), data, self._ttl(timeout)))
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         data = self.serializer.dumps(value)
-        return data is not None and finish(self._store.add(str(key), data, self._ttl(timeout)))
+        return data is not None and finish(self._store.add(_text(key), data, self._ttl(timeout)))
 
     def set_many(
         self, mapping: dict[str, Any], timeout: int | timedelta | None = None
     ) -> list[Any]:
         dumped = {key: self.serializer.dumps(value) for key, value in mapping.items()}
-        values = {str(key): data for key, data in dumped.items() if data is not None}
+        values = {_text(key): data for key, data in dumped.items() if data is not None}
         stored = finish(self._store.set_many(values, self._ttl(timeout)))
-        return [key for key in mapping if stored.get(str(key))]
+        return [key for key in mapping if stored.get(_text(key))]
 
     def delete(self, key: str) -> bool:
-        return finish(self._store.remove(str(key)))
+        return finish(self._store.remove(_text(key)))
 
     def delete_many(self, *keys: str) -> list[Any]:
-        deleted = finish(self._store.delete_many([str(key) for key in keys]))
-        return [key for key in keys if deleted[str(key)]]
+        deleted = finish(self._store.delete_many([_text(key) for key in keys]))
+        return [key for key in keys if deleted[_text(key)]]
 
     def clear(self) -> bool:
         """Deletes the entries with this cache's `key_prefix`."""
@@ -96,20 +97,33 @@ class AnnuletCache(BaseCache):
 
     def inc(self, key: str, delta: int = 1) -> int:
         """A new counter gets the default timeout, and an existing one keeps its expiry time."""
-        return finish(self._store.increment(str(key), delta, self._ttl(None)))
+        return finish(self._store.increment(_text(key), delta, self._ttl(None)))
 
     def dec(self, key: str, delta: int = 1) -> int:
         return self.inc(key, -delta)
 
     def _near(self, *keys: str) -> NearCache | None:
         near = self._near_cache
-        return None if near is None or any(map(_is_session, map(str, keys))) else near
+        return None if near is None or any(map(_is_session, map(_text, keys))) else near
 
     def _loads(self, entry: Entry | None) -> Any:
         return None if entry is None else self.serializer.loads(entry.value)
 
     def _ttl(self, timeout: int | timedelta | None) -> float:
         return self._normalize_timeout(timeout) or math.inf
+
+
+def _text(key: object) -> str:
+    """Flask-Caching passes on whatever an application's key function returns."""
+    kind: Any = type(key)
+    # Such an object's text is its address, which a later object can have too.
+    has_no_text = kind.__str__ is object.__str__ and kind.__repr__ is object.__repr__
+    if kind is not str and (has_no_text or isawaitable(key)):
+        raise TypeError(
+            f"a cache key must be text, not {kind.__name__}: pass a string, and do not make a key "
+            "function async"
+        )
+    return str(key)
 
 
 def _is_session(key: str) -> bool:

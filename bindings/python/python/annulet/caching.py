@@ -8,14 +8,15 @@ await invalidate(load_user, 7)
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, wraps
-from inspect import iscoroutinefunction, signature
-from typing import Any, TypeVar, cast, get_type_hints
+from inspect import Signature, iscoroutinefunction, signature
+from typing import Any, TypeVar, cast, get_type_hints, overload
 
-from . import Bucket, Entry, Error, InvalidInput, sync
+from . import Bucket, Entry, Error, InvalidInput, Written, sync
 from ._keys import KeyTemplate, NoKey
 from ._lenient import LOG
 from ._round_trip import Lossy, encode_checked
@@ -64,6 +65,16 @@ def memoize(
     return decorate
 
 
+@overload
+def invalidate(  # type: ignore[overload-overlap]
+    function: Callable[..., Coroutine[Any, Any, Any]], /, *args: Any, **kwargs: Any
+) -> Coroutine[Any, Any, Written]: ...
+
+
+@overload
+def invalidate(function: Callable[..., object], /, *args: Any, **kwargs: Any) -> Written: ...
+
+
 def invalidate(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Deletes a memoized function's result for these arguments. Await it if that is async.
 
@@ -75,6 +86,16 @@ def invalidate(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> An
     bound = [function.__self__] if hasattr(function, "__self__") else []
     key = cache.template.key_to_delete((*bound, *args), kwargs)
     return cache.bucket(Bucket if cache.is_async else sync.Bucket).delete(key)
+
+
+def _signature_of(function: Callable[..., Any]) -> Signature:
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        # An annotation can name a class that is defined later, or only for type checkers.
+        return signature(function, annotation_format=Format.FORWARDREF)
+    else:
+        return signature(function)
 
 
 class _Cache:
@@ -94,7 +115,7 @@ class _Cache:
                 {"circuit_breaker": True, "url": bucket, "lazy": True}
             )
         self._function = function
-        self._signature = signature(function)
+        self._signature = _signature_of(function)
         self.template = KeyTemplate(template, self._signature)
         self._options = options
         self._logged: set[str] = set()

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, MutableMapping
 from datetime import timedelta
 from functools import partial
 from hashlib import sha256
+from inspect import isawaitable
 from ipaddress import IPv6Address, IPv6Network
 from types import FrameType
 from typing import Any, Literal, NoReturn
@@ -29,6 +30,7 @@ from . import Error
 from ._codec import _to_whole, decode_json
 from ._cookies import make_private
 from ._floods import Counters
+from ._keys import unlisted_type
 from ._lenient import _OUTAGE, log_outage
 from ._lifetime import Lifetime, seconds
 from ._sessions import Sessions, StoredSession, Tracked, parse_user_fields
@@ -188,7 +190,8 @@ class RateLimit:
     with status 429 above the limit, and with 503 in an outage unless `ignore_exceptions` is set.
 
     `key` says whose request it is, by default by the client's address, or its /64 if that is a
-    global IPv6 address. Limits with the same `limit`, `window` and `key_prefix` share their counts.
+    global IPv6 address. It may be async, and returns text or another type that `memoize` takes in
+    a key. Limits with the same `limit`, `window` and `key_prefix` share their counts.
     `options` are `approximate` and those of `annulet.connect`.
     """
 
@@ -198,7 +201,7 @@ class RateLimit:
         *,
         limit: int,
         window: float | timedelta,
-        key: Callable[[HTTPConnection], str] | None = None,
+        key: Callable[[HTTPConnection], object] | None = None,
         key_prefix: str = "",
         ignore_exceptions: bool = False,
         **options: Any,
@@ -215,7 +218,14 @@ class RateLimit:
         self._ignores_exceptions = ignore_exceptions
 
     async def __call__(self, request: HTTPConnection) -> None:
-        key = f"{self._name}/{self._key(request)}"
+        owner = self._key(request)
+        owner = await owner if isawaitable(owner) else owner
+        if not isinstance(owner, str) and (kind := unlisted_type(owner)):
+            raise TypeError(
+                f"the key of a RateLimit has a type that cannot identify a client "
+                f"({kind.__name__}): return a string or an integer, such as a user's ID"
+            )
+        key = f"{self._name}/{owner}"
         try:
             count = await self._counters.add(key, 1, self._limit, self._window)
         except _OUTAGE as error:

@@ -78,7 +78,7 @@ public final class Bucket: Sendable {
     /// In an outage the value is computed and returned, with an empty version.
     ///
     /// With `locks`, the name of a strong bucket, usually only one of all clients computes. After
-    /// `wait`, by default 10 seconds, a call stops waiting for others and computes too. `timeout`
+    /// `wait`, by default 10 seconds, one of the waiting calls computes too. `timeout`
     /// applies to each read and write, and not to `compute`.
     public func getOrCompute(
         _ key: some Key, ttl: Duration? = nil, locks: String? = nil, wait: Duration? = nil,

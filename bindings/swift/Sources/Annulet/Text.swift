@@ -70,10 +70,11 @@ extension Entry {
 
     /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
-        try JSONDecoder().decode(type, from: merged(value, siblings, isMerged))
+        try defaultDecoder().decode(type, from: merged(value, siblings, isMerged))
     }
 
-    /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
+    /// Decodes the value with this decoder. The default one reads a date as RFC 3339 text, or as
+    /// seconds since 2001.
     public func json<Value: Decodable>(
         as type: Value.Type = Value.self, decoder: JSONDecoder
     ) throws -> Value {
@@ -88,15 +89,34 @@ extension ScanEntry {
 
     /// Decodes the value from JSON. Throws `DecodingError` if it is not JSON of this type.
     public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
-        try JSONDecoder().decode(type, from: merged(value, siblings, isMerged))
+        try defaultDecoder().decode(type, from: merged(value, siblings, isMerged))
     }
 
-    /// Decodes the value with this decoder. The default one reads dates as seconds since 2001.
+    /// Decodes the value with this decoder. The default one reads a date as RFC 3339 text, or as
+    /// seconds since 2001.
     public func json<Value: Decodable>(
         as type: Value.Type = Value.self, decoder: JSONDecoder
     ) throws -> Value {
         try decoder.decode(type, from: merged(value, siblings, isMerged))
     }
+}
+
+/// Other languages write a date as RFC 3339 text.
+private func defaultDecoder() -> JSONDecoder {
+    let decoder = JSONDecoder()
+    decoder.dateDecodingStrategy = .custom { part in
+        guard let text = try? String(from: part) else { return try Date(from: part) }
+        // The formatter keeps at most milliseconds, and either needs or refuses them.
+        let fraction = text.range(of: #"\.\d+"#, options: .regularExpression)
+        let whole = fraction.map { text.replacingCharacters(in: $0, with: "") } ?? text
+        guard let date = ISO8601DateFormatter().date(from: whole.uppercased()) else {
+            let why = "the date is not RFC 3339 text with a time zone, such as 2030-01-31T12:00:00Z"
+            throw DecodingError.dataCorrupted(
+                .init(codingPath: part.codingPath, debugDescription: why))
+        }
+        return date + (fraction.flatMap { Double(text[$0]) } ?? 0)
+    }
+    return decoder
 }
 
 private func merged(_ value: Data, _ siblings: [Data], _ isMerged: Bool) throws -> Data {

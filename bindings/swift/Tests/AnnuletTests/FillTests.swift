@@ -54,5 +54,13 @@ private func connected() async throws -> Client {
     for end in ["Z", ".000Z", "+00:00", ".000000+00:00"] {
         try await bucket.putJSON("date", ["2027-01-02T03:04:05" + end])
         #expect(try await bucket.get("date")?.json(as: [Date].self, decoder: decoder) == [date])
+        #expect(try await bucket.get("date")?.json(as: [Date].self) == [date])
     }
+    try await bucket.putJSON("date", ["2027-01-02T04:04:05.250000+01:00"])
+    #expect(try await bucket.get("date")?.json(as: [Date].self) == [date + 0.25])
+    try await bucket.putJSON("date", [date])
+    #expect(try await bucket.get("date")?.json(as: [Date].self) == [date])
+    try await bucket.putJSON("date", ["2027-01-02T03:04:05"])
+    let zoneless = try #require(try await bucket.get("date"))
+    #expect(throws: DecodingError.self) { try zoneless.json(as: [Date].self) }
 }

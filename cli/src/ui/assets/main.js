@@ -129,7 +129,7 @@ theme.addEventListener('change', () => {
 })
 applyTheme()
 for (const place of Object.values(places)) place.watch(showPage)
-addEventListener('hashchange', navigate)
+addEventListener('popstate', navigate)
 document.addEventListener('visibilitychange', refresh)
 await navigate()
 setInterval(refresh, REFRESH_MS)

@@ -1,6 +1,10 @@
 // The page and its choices, which the URL's fragment holds: `#keys?bucket=users&prefix=a`.
+// A key can be a login's cookie, so the choices that contain one are in `history.state` instead,
+// which the browser neither lists nor syncs.
 
 /** @typedef {Record<string, string>} Choices An empty string is the default, and is omitted. */
+
+const HIDDEN = ['key', 'after', 'cursor', 'page']
 
 /** The choices on one page. They are kept while another page is open. */
 export class Place {
@@ -19,11 +23,12 @@ export class Place {
   }
 
   /**
-   * The link to this page with only these choices.
+   * The link to this page with only these choices, except the hidden ones.
    * @param {Choices} choices
    */
   link(choices) {
-    const query = new URLSearchParams(Object.entries(choices).filter(([, value]) => value !== ''))
+    const query = queryOf(choices)
+    for (const name of HIDDEN) query.delete(name)
     return query.size > 0 ? `#${this.page}?${query}` : `#${this.page}`
   }
 
@@ -40,7 +45,7 @@ export class Place {
    * @param {Choices} changes
    */
   set(changes) {
-    history.replaceState(null, '', this.linkWith(changes))
+    history.replaceState(this.#stateWith(changes), '', this.linkWith(changes))
     followUrl()
   }
 
@@ -49,7 +54,7 @@ export class Place {
    * @param {Choices} changes
    */
   go(changes) {
-    if (this.linkWith(changes) !== location.hash) history.pushState(null, '', location.hash)
+    if (this.#stateWith(changes) !== history.state) history.pushState(null, '', location.hash)
     this.set(changes)
   }
 
@@ -80,13 +85,26 @@ export class Place {
   }
 
   /**
-   * @param {string} query
+   * @param {string} query That of the URL, which in a bookmark can have hidden choices too.
    * @param {boolean} isArrival
    */
   enter(query, isArrival) {
-    this.#choices = new URLSearchParams(query)
+    const isReturn = isArrival && location.hash === this.linkWith()
+    if (typeof history.state === 'string') this.#choices = new URLSearchParams(history.state)
+    else if (!isReturn) this.#choices = new URLSearchParams(query)
+    history.replaceState(this.#stateWith({}), '', query === '' ? undefined : this.linkWith())
     for (const watcher of this.#watchers) watcher(isArrival)
   }
+
+  /** @param {Choices} changes */
+  #stateWith(changes) {
+    return String(queryOf({ ...Object.fromEntries(this.#choices), ...changes }))
+  }
+}
+
+/** @param {Choices} choices */
+function queryOf(choices) {
+  return new URLSearchParams(Object.entries(choices).filter(([, value]) => value !== ''))
 }
 
 export const places = {

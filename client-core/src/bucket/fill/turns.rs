@@ -82,11 +82,9 @@ impl Turn {
         }
     }
 
-    /// Waits up to `wait` for a value that serves a call which began at `called`, or for the turn.
-    /// It also takes over a turn that has lasted for `wait`: if each caller gives up sooner, a
-    /// computation that hangs would otherwise never be replaced.
+    /// Waits for a value that serves a call which began at `called`, or for the turn. One waiter
+    /// takes over a turn that has lasted for `wait`, in case it hangs, and the others wait again.
     pub(super) async fn take(&mut self, wait: Duration, called: u64) -> Waited {
-        let queued = now();
         let mut changes = self.queue.subscribe();
         let releases = changes.borrow().releases;
         loop {
@@ -97,10 +95,10 @@ impl Turn {
                 let fresh = queue.latest.as_ref().filter(|(_, at)| at.serves(called));
                 if let Some((entry, _)) = fresh {
                     waited = Some(Waited::Served(entry.clone()));
-                } else if queue.releases != releases || left(queued).is_zero() {
+                } else if queue.releases != releases || wait.is_zero() {
                     waited = Some(Waited::Released);
                 } else if let Some(began) = queue.began.filter(|began| !left(*began).is_zero()) {
-                    pause = left(began.min(queued));
+                    pause = left(began);
                 } else {
                     queue.turn += 1;
                     queue.began = Some(now);

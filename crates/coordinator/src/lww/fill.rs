@@ -11,7 +11,7 @@ use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::time::client::CLOSE_MS;
 use annulet_protocol::timestamp::Stamp;
 
-/// How long a call waits for another's computation by default, before it computes the value too.
+/// How long a computation may take by default, before one of its waiters computes the value too.
 pub const WAIT_MS: u64 = 10_000;
 /// After this many turns in a row have ended without a value, their waiters compute for themselves.
 /// One is not enough, because a single cancelled request must not cause a stampede.

@@ -89,3 +89,19 @@ async fn no_caller_waits_for_more_than_two_failures() {
     let longest = join_all((0..200).map(request)).await.into_iter().max();
     assert!(longest.unwrap() <= 3 * SECOND, "{longest:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_render_that_outlasts_the_wait_is_repeated_once_for_each_wait() {
+    for (seconds, renders) in [(14, 2), (35, 4)] {
+        let site = Site::default();
+        let request = async |number: u32| {
+            sleep(number * SECOND / 50).await;
+            let began = now();
+            site.page(|_| (seconds * SECOND, true)).await;
+            now() - began > seconds * SECOND
+        };
+        let late = join_all((0..20).map(request)).await;
+        let late = late.into_iter().filter(|is_late| *is_late).count();
+        assert_eq!((site.renders.get(), late), (renders, renders as usize - 1));
+    }
+}
