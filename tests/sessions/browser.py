@@ -1,4 +1,4 @@
-"""A visitor who keeps one cookie."""
+"""A visitor who keeps one cookie, and the steps that the scenarios share."""
 
 import json
 import socket
@@ -13,6 +13,19 @@ from harness import PATIENCE
 
 # Of a session, in seconds.
 LIFETIME = 86_400
+NODE = ["express", "fastify", "fastify-store"]
+FRAMEWORKS = ["django", "flask", "fastapi", "starlette", *NODE, "axum"]
+# These have no call for a login, so the site names its user's field.
+WITH_USER_FIELDS = ("flask", "fastapi", "starlette")
+LOGOUT = ("logout", None)
+BUY = ("set", {"cart": ["tent"]})
+ADA = {"user": "Ada"}
+
+
+def logged_in(port, user="Ada"):
+    browser = Browser()
+    browser.visit(port, ("login", user))
+    return browser
 
 
 class Browser:
@@ -51,6 +64,18 @@ class Browser:
             with gate.accept()[0]:
                 yield slow
             slow.result()
+
+    @contextmanager
+    def hastily(self, port, *steps):
+        """The block runs once the response's headers have arrived, as after a redirect."""
+        with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as connection:
+            path = "/?" + urlencode({"steps": json.dumps(steps)})
+            connection.request("GET", path, headers={"Cookie": self.cookie})
+            response = connection.getresponse()
+            for header in response.headers.get_all("Set-Cookie", []):
+                self._take(*header.split("; "))
+            yield
+            response.read()
 
     def _take(self, cookie, *attributes):
         named = {name.lower(): value for name, _, value in (a.partition("=") for a in attributes)}

@@ -10,9 +10,11 @@ use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use tokio::net::{TcpListener, TcpStream};
 use tower_sessions::cookie::time::Duration;
-use tower_sessions::{Expiry, Session, SessionManagerLayer};
+use tower_sessions::{Expiry, MemoryStore, Session, SessionManagerLayer, SessionStore};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+const FIELDS: [&str; 8] = ["user", "cart", "account", "seen", "flashes", "tab0", "tab1", "tab2"];
 
 async fn run(session: Session, steps: &str) -> Result<String, Failure> {
     session.get_value("user").await?;
@@ -31,6 +33,22 @@ async fn run(session: Session, steps: &str) -> Result<String, Failure> {
                 let field = argument.as_str().ok_or("not a field")?;
                 session.remove_value(field).await?;
             }
+            "count" => {
+                let field = argument.as_str().ok_or("not a field")?;
+                let count: u32 = session.get(field).await?.unwrap_or_default();
+                session.insert(field, count + 1).await?;
+            }
+            "flash" => {
+                let mut flashes: Vec<Value> = session.get("flashes").await?.unwrap_or_default();
+                flashes.push(argument);
+                session.insert("flashes", flashes).await?;
+            }
+            "pad" => {
+                let bytes = argument.as_u64().ok_or("not a size")?.try_into()?;
+                session.insert("rows", "x".repeat(bytes)).await?;
+            }
+            "odd" => session.insert("odd", f64::NAN).await?,
+            "regenerate" => session.cycle_id().await?,
             "logout" => session.flush().await?,
             _ => {
                 let gate = TcpStream::connect(format!("127.0.0.1:{argument}")).await?;
@@ -39,7 +57,7 @@ async fn run(session: Session, steps: &str) -> Result<String, Failure> {
         }
     }
     let mut shown = Map::new();
-    for field in ["user", "cart", "account", "seen"] {
+    for field in FIELDS {
         let value = session.get_value(field).await?;
         shown.extend(value.map(|value| (field.into(), value)));
     }
@@ -57,6 +75,10 @@ async fn page(
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let arguments: Vec<_> = std::env::args().collect();
+    let (cookie, lifetime_s) = (std::env::var("COOKIE").ok(), arguments[3].parse()?);
+    if std::env::var_os("USUAL").is_some() {
+        return serve(MemoryStore::default(), cookie, lifetime_s).await;
+    }
     let options = ConnectOptions {
         url: Some(arguments[2].clone()),
         ..ConnectOptions::default()
@@ -64,11 +86,18 @@ async fn main() -> Result<(), Failure> {
     let client = options.connect().await?;
     let mut store = Store::new(client.bucket(client.default_bucket()))
         .with_approximate(std::env::var_os("APPROXIMATE").is_some());
-    let cookie = std::env::var("COOKIE").ok();
     if let Some(name) = &cookie {
         store = store.with_cookie_name(name);
     }
-    let expiry = Expiry::OnInactivity(Duration::seconds(arguments[3].parse()?));
+    serve(store, cookie, lifetime_s).await
+}
+
+async fn serve(
+    store: impl SessionStore + Clone,
+    cookie: Option<String>,
+    lifetime_s: i64,
+) -> Result<(), Failure> {
+    let expiry = Expiry::OnInactivity(Duration::seconds(lifetime_s));
     let mut sessions = SessionManagerLayer::new(store).with_expiry(expiry);
     if let Some(name) = cookie {
         sessions = sessions.with_name(name);
