@@ -279,7 +279,10 @@ export interface ReadOptions extends LevelOptions {
 export interface ExpiryOptions {
   /** The time to live. The default is the bucket's TTL, and `Infinity` never expires. */
   ttlMs?: Milliseconds | undefined
-  /** The expiry time in Unix milliseconds. It cannot be combined with `ttlMs`. */
+  /**
+   * The expiry time, in the years 1974 to 9999: Unix milliseconds, a `Date`, a `Temporal.Instant`
+   * or a `Temporal.ZonedDateTime`. It cannot be combined with `ttlMs`.
+   */
   expiresAtMs?: number | Date | { readonly epochMilliseconds: number } | undefined
 }
 

@@ -27,7 +27,7 @@ URL = "annulet:///web"
 HALF_AN_HOUR = timedelta(minutes=30)
 
 app = FastAPI()
-app.add_middleware(SessionMiddleware, url=URL, ttl=HALF_AN_HOUR)
+app.add_middleware(SessionMiddleware, url=URL, user_fields=["user"], ttl=HALF_AN_HOUR)
 searches = RateLimit(
     URL, limit=int(os.environ.get("LIMIT", "100")), window=HALF_AN_HOUR
 )

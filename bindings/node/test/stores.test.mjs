@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { inspect } from 'node:util'
-import { connect } from 'annulet'
+import { connect, setLogger } from 'annulet'
 import { RateLimitStore } from 'annulet/express-rate-limit'
 import { sessionStore } from 'annulet/express-session'
 import { KeyvStore } from 'annulet/keyv'
@@ -231,16 +231,18 @@ for (const bucket of ['plain', 'strong']) {
     await Promise.all(Array.from({ length: 20 }, round))
   })
 
-  test(`a slow save in bucket ${bucket} undoes no other request's change`, async () => {
+  test(`a slow save in bucket ${bucket} wins, but restores no removed value`, async () => {
     // As loaded, as saved meanwhile, as the slow request has it, and the result.
     const cases = [
-      [{ a: 1 }, {}, { a: 1, b: 1 }, {}],
+      [{ a: 1 }, {}, { a: 1, b: 1 }, { b: 1 }],
       [{ a: 1 }, { a: null }, { a: 2 }, { a: null }],
-      [{ a: 1 }, { a: 2 }, { a: 3, b: 1 }, { a: 3, b: 1 }],
-      [{ a: 1 }, { a: 1, b: 1 }, { a: 1, c: 1 }, { a: 1, b: 1, c: 1 }],
-      [{ a: {} }, { a: { user: 1 } }, { a: {}, b: 1 }, { a: { user: 1 } }],
-      [{ a: { user: 1 }, b: 1 }, { a: { user: 1 }, b: 2 }, { a: {}, b: 1 }, { a: {}, b: 2 }],
-      [{ a: 1, b: 1 }, { a: 1, b: 2, valueOf: 1 }, { b: 1 }, { b: 2, valueOf: 1 }],
+      [{ a: false }, {}, { a: true }, null],
+      [{ a: 1 }, { a: 2 }, { a: 1, b: 1 }, null],
+      [{ a: 1 }, { a: 1, b: 1 }, { a: 1, c: 1 }, null],
+      [{ a: 1 }, { a: 2, b: 1 }, { a: 1 }, { a: 2, b: 1 }],
+      [{ a: { user: 1 } }, { a: {} }, { a: { user: 1, b: 1 } }, { a: { b: 1 } }],
+      [{ a: [1], b: [1] }, {}, { a: [1], b: [1, 2] }, { b: [1, 2] }],
+      [{ a: 1 }, {}, { a: 1, valueOf: 1 }, { valueOf: 1 }],
       [{ cookie: { n: 1 } }, { cookie: { n: 2 } }, { cookie: { n: 1 }, a: 1 }, null],
     ]
     const store = storeFor('changes', { userOf: (data) => data.account })
@@ -255,6 +257,59 @@ for (const bucket of ['plain', 'strong']) {
     }
   })
 }
+
+/** Collects the client's warnings during a test. */
+function warnings(t) {
+  const lines = []
+  setLogger({ warn: (line) => lines.push(line) })
+  t.after(() => setLogger({ warn: console.warn }))
+  return lines
+}
+
+test('a load waits for the saves that have begun, and a discarded save is logged', async (t) => {
+  const lines = warnings(t)
+  const store = sessionStore(session, { client, bucket: 'strong', namespace: 'begun' })
+  const [, loaded] = await Promise.all([store.set('secret', { step: 1 }), store.get('secret')])
+  assert.deepEqual(loaded, { step: 1 })
+  const [, gone] = await Promise.all([store.destroy('secret'), store.get('secret')])
+  assert.deepEqual([gone, lines], [null, []])
+  await store.set('secret', Object.assign(loaded, { step: 2 }))
+  assert.match(lines.join(), /^annulet: discarding(?!.*secret)/)
+})
+
+test('only the second open store of one bucket and namespace logs a warning', async (t) => {
+  const lines = warnings(t)
+  const use = async (namespace) => {
+    const store = sessionStore(session, { client, bucket: 'strong', namespace })
+    await store.get('id')
+    return store
+  }
+  await (await use('twice')).close()
+  await Promise.all([use('twice'), use('once')])
+  assert.deepEqual(lines, [])
+  await Promise.all([use('twice'), use('twice')])
+  assert.deepEqual(lines.map((line) => line.includes('`namespace`')), [true])
+})
+
+test("a cookie's date may lie outside the years that a call accepts", async () => {
+  const store = sessionStore(session, { client, bucket: 'strong', namespace: 'dates' })
+  for (const [atMs, isLive] of [[8e15, true], [1, false], [-1, false]]) {
+    await store.set('id', { cookie: { expires: new Date(atMs) } })
+    assert.equal((await store.get('id')) !== null, isLive)
+  }
+})
+
+test('a key that has no text of its own is refused', async () => {
+  const store = new RateLimitStore({ client, bucket: 'strong', namespace: 'texts' })
+  for (const key of [{ id: 1 }, [{ id: 1 }], Promise.resolve(1), Object.create(null), () => 1]) {
+    await assert.rejects(store.increment(key), /return one from the key generator/)
+  }
+  const counts = []
+  for (const key of ['7', 7, [7], { toString: () => '7' }]) {
+    counts.push((await store.increment(key)).totalHits)
+  }
+  assert.deepEqual(counts, [1, 2, 3, 4])
+})
 
 test('sessions in an lww bucket are refused unless they may be approximate', async () => {
   const fix = /`plain` has mode lww.*logout.*--mode strong.*`approximate: true`/

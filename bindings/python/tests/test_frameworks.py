@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import sys
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from hashlib import sha256
-from typing import Any
+from typing import Any, cast
 
 import annulet.sync
 import flask
@@ -82,7 +83,7 @@ def flask_site(url: str, extension: Any = Session, **config: Any) -> flask.Flask
     app = flask.Flask("site")
     cache = CachelibCache(url, ignore_exceptions=True, approximate=url == LWW)
     app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache, TESTING=True)
-    app.config.update(config)
+    app.config.update({"SESSION_USER_FIELDS": ["user"], **config})
     extension(app)
     session, interface = flask.session, vars(app)["session_interface"]
     actions: dict[str, Any] = {
@@ -385,54 +386,60 @@ USERS: dict[str, Callable[[str], object]] = {
 }
 
 
-@pytest.fixture(params=[(f, url) for f in ("flask", "django") for url in (STRONG, LWW)], ids=str)
-def is_saved(request: pytest.FixtureRequest, prefix: str) -> Callable[..., bool]:
-    """Whether a slow request can save a session whose user another request has set meanwhile."""
-    framework, url = request.param
+@both_modes
+@pytest.mark.parametrize("kind", USERS)
+def test_a_flask_session_gets_a_new_id_only_if_its_user_changes(url: str, kind: str) -> None:
+    app = flask_site(url)
 
-    def in_flask(field: str, loaded: object, meanwhile: object, **config: Any) -> bool:
-        app = flask_site(url, **config)
+    @app.get("/as/<name>")
+    def log_in_as(name: str) -> str:
+        flask.session.update(user=USERS[kind](name), last=uuid.uuid4().hex)
+        return ""
 
-        @app.get("/as/<int:index>")
-        def log_in_as(index: int) -> str:
-            flask.session.update({field: [loaded, meanwhile][index], "last": index})
-            return ""
+    cookie = visit(app, "/as/ada")[1]
+    assert visit(app, "/as/ada", cookie)[1] == cookie
+    assert visit(app, "/as/bob", cookie)[1] not in (cookie, "")
+    assert visit(app, "/user", cookie)[0] == "None"
 
-        @app.get("/slow")
-        def slow() -> str:
-            with ThreadPoolExecutor() as other:
-                cookies.append(other.submit(visit, app, "/as/1", cookies[0]).result()[1])
-            flask.session["last"] = "slow"
-            return ""
 
-        app.add_url_rule("/last", "last", lambda: str(flask.session["last"]))
-        cookies = [visit(app, "/as/0")[1]]
-        cookie = visit(app, "/slow", cookies[0])[1] or cookies[1]
-        return {"slow": True, "1": False}[visit(app, "/last", cookie)[0]]
+def test_flask_needs_the_user_fields_unless_flask_login_is_imported(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    app = flask.Flask("site")
+    app.config["SESSION_CACHELIB"] = CachelibCache(STRONG)
+    monkeypatch.delitem(sys.modules, "flask_login", raising=False)
+    with pytest.raises(TypeError, match=r'app.config\["SESSION_USER_FIELDS"\] = \["user"\]'):
+        Session(app)
+    monkeypatch.setitem(sys.modules, "flask_login", flask)
+    Session(app)
 
-    def in_django(field: str, loaded: object, meanwhile: object, **config: Any) -> bool:
-        with django_site(url, prefix), override_settings(**config):
-            other = SessionStore()
-            other[field] = loaded
-            other.save()
-            slow = SessionStore(other.session_key)
-            slow["last"] = "slow"
-            other.update({field: meanwhile, "last": 1})
-            other.save()
+
+def test_a_failed_renewal_leaves_the_flask_session_valid() -> None:
+    app = flask_site(STRONG)
+
+    @app.get("/too/large")
+    def too_large() -> str:
+        flask.session.update(user="Grace", rows=bytes(17 << 20))
+        return ""
+
+    cookie = visit(app, "/login")[1]
+    with pytest.raises(annulet.InvalidInput):
+        visit(app, "/too/large", cookie)
+    assert visit(app, "/user", cookie)[0] == "Ada"
+
+
+@both_modes
+def test_a_django_request_keeps_a_removal_through_several_saves(url: str, prefix: str) -> None:
+    with django_site(url, prefix):
+        key = log_in()
+        slow, other = SessionStore(key), SessionStore(key)
+        slow["step"] = 0
+        del other["user"]
+        other.save()
+        for change in ({"step": 1}, {"step": None}, {"step": 2}):
+            slow.update(change)
             slow.save()
-            return {"slow": True, 1: False}[SessionStore(other.session_key)["last"]]
-
-    return in_flask if framework == "flask" else in_django
-
-
-def test_a_slow_save_is_dropped_only_if_the_user_has_changed(is_saved: Callable[..., bool]) -> None:
-    for kind, user in USERS.items():
-        assert not is_saved("user", user("ada"), user("bob")), kind
-        assert is_saved("user", user("ada"), user("ada")), kind
-
-
-def test_the_former_setting_for_the_users_field_is_accepted(is_saved: Callable[..., bool]) -> None:
-    assert not is_saved("account", "ada", "bob", SESSION_USER_FIELDS="user")
+            assert SessionStore(key).load() == change
 
 
 @both_modes
@@ -468,13 +475,13 @@ class Unpickled:
 @pytest.mark.parametrize(
     ("user", "value", "is_refused"),
     [
-        ("Bob", Unpickled(int, "fails"), True),
-        ("Bob", Unpickled(query), False),
+        (None, Unpickled(int, "fails"), True),
+        (None, Unpickled(query), False),
         ("Ada", Unpickled(query), False),
     ],
 )
-def test_django_keeps_a_login_that_the_event_loop_cannot_unpickle(
-    url: str, prefix: str, user: str, value: object, is_refused: bool
+def test_django_keeps_a_logout_that_the_event_loop_cannot_unpickle(
+    url: str, prefix: str, user: str | None, value: object, is_refused: bool
 ) -> None:
     with django_site(url, prefix):
         key = log_in()
@@ -484,7 +491,8 @@ def test_django_keeps_a_login_that_the_event_loop_cannot_unpickle(
         other.save()
         with pytest.raises(UpdateError) if is_refused else nullcontext():
             asyncio.run(slow.asave())
-        assert ("seen" in SessionStore(key)) == (user == "Ada")
+        stored = SessionStore(key)
+        assert (stored.get("user"), "seen" in stored) == (user, not is_refused)
 
 
 @both_modes
@@ -504,7 +512,7 @@ def test_flask_stores_the_last_of_two_saves_in_one_request(url: str) -> None:
 
 
 @both_modes
-def test_django_stores_overlapping_saves_in_order_unless_the_user_has_changed(
+def test_django_stores_overlapping_saves_in_order_and_an_unchanged_one_undoes_nothing(
     url: str, prefix: str
 ) -> None:
     async def save_steps(session: Any) -> None:
@@ -571,6 +579,17 @@ def test_only_flask_pages_that_use_the_session_fail_in_an_outage(down: str) -> N
             visit(app, path, "session=abc")
     with pytest.raises(OUTAGE):
         visit(flask_site(down, flask_session.Session), "/user", "session=abc")
+
+
+def test_flask_caching_refuses_a_key_that_is_only_an_address() -> None:
+    async def key() -> str:
+        return "page"
+
+    cache, pending = flask_cache(), key()
+    for wrong in (pending, object()):
+        with pytest.raises(TypeError, match="must be text"):
+            cache.get(cast(str, wrong))
+    pending.close()
 
 
 def test_flask_caching_keeps_prefixes_and_sessions_apart(prefix: str) -> None:

@@ -17,7 +17,6 @@ from typing import Any
 
 import annulet.sync
 import pytest
-from annulet import _sessions
 from annulet.starlette import RateLimit, SessionMiddleware
 from fastapi import Depends, FastAPI, Request, WebSocket
 from starlette.datastructures import Headers
@@ -57,7 +56,7 @@ def get(app: FastAPI, path: str, cookie: str = "", **scope: Any) -> tuple[int, H
 
 def session_site(url: str = URL, **options: Any) -> FastAPI:
     app = FastAPI()
-    app.add_middleware(SessionMiddleware, url=url, **options)
+    app.add_middleware(SessionMiddleware, url=url, **{"user_fields": [], **options})
 
     @app.get("/")
     async def show(request: Request) -> Any:
@@ -66,6 +65,10 @@ def session_site(url: str = URL, **options: Any) -> FastAPI:
     @app.get("/add/{field}")
     def add(request: Request, field: str) -> None:
         request.session.setdefault(field, []).append("é")
+
+    @app.get("/set/{fields}")
+    def update(request: Request, fields: str) -> None:
+        request.session.update(json.loads(fields))
 
     @app.websocket("/socket")
     async def greet(connection: WebSocket) -> None:
@@ -80,8 +83,6 @@ def test_a_nested_change_is_saved_and_a_websocket_reads_it(url: str) -> None:
     app = session_site(url, approximate=url == LWW)
     cookie = get(app, "/add/cart")[1]["set-cookie"]
     cookie = get(app, "/add/cart", cookie)[1]["set-cookie"]
-    # The first use of a new cookie renews the session.
-    get(app, "/", cookie)
     _, headers, body = get(app, "/", cookie)
     assert json.loads(body) == {"cart": ["é", "é"]}
     assert (headers["vary"], headers.get("set-cookie")) == ("Cookie", None)
@@ -100,46 +101,82 @@ def test_the_cookie_has_safe_attributes_and_is_not_stored() -> None:
     assert "Max-Age" not in get(session_site(persistent=False), "/add/cart")[1]["set-cookie"]
 
 
-def test_an_earlier_cookie_ends_shortly_after_the_first_use_of_a_newer_one(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize(
+    ("name", "before", "after", "is_renewed"),
+    [
+        ("user.id", {"user": {"id": 1}}, {"user": {"id": 2}}, True),
+        ("user.id", {"user": {"id": 1}}, {"user": {"id": 1, "token": "new"}}, False),
+        ("user.id", {"user": None}, {"user": {"id": 1}}, True),
+        ("user.id", {"user": "ada"}, {"user": "bob"}, True),
+        ("auth.user", {"cart": 1}, {"auth.user": "ada"}, True),
+        ("user", {"cart": 1}, {"account": "ada"}, False),
+    ],
+)
+def test_only_a_change_of_a_user_field_renews_the_id(
+    name: str, before: object, after: object, is_renewed: bool
 ) -> None:
-    monkeypatch.setattr(_sessions, "_OVERLAP", 0)
-    app = session_site(user_fields="account")
-    before = get(app, "/add/cart")[1]["set-cookie"]
-    after = get(app, "/add/account", before)[1]["set-cookie"]
-    assert list(json.loads(get(app, "/", before)[2])) == ["cart"]
-    assert list(json.loads(get(app, "/", after)[2])) == ["cart", "account"]
-    assert get(app, "/", before)[2] == b"{}"
+    app = session_site(user_fields=[name])
+    old = get(app, f"/set/{json.dumps(before)}")[1]["set-cookie"]
+    new = get(app, f"/set/{json.dumps(after)}", old)[1]["set-cookie"]
+    assert (new != old, get(app, "/", old)[2] == b"{}") == (is_renewed, is_renewed)
 
 
-def test_a_browser_that_missed_a_cookie_is_renewed_and_can_save(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(_sessions, "_DELIVERY", 0)
-    app = session_site(renew_every=0)
-    cookie = get(app, "/add/cart")[1]["set-cookie"]
-    get(app, "/add/lost", cookie)
-    assert get(app, "/", cookie)[1]["set-cookie"] == cookie
-    cookie = get(app, "/add/theme", cookie)[1]["set-cookie"]
-    assert list(json.loads(get(app, "/", cookie)[2])) == ["cart", "theme"]
+@pytest.mark.parametrize("names", [None, 7, [None], [""], b"user"], ids=repr)
+def test_the_user_fields_are_required_and_the_error_shows_them(names: Any) -> None:
+    with pytest.raises(TypeError, match=r'user_fields=\["user"\]'):
+        SessionMiddleware(FastAPI(), URL, user_fields=names)
 
 
-def test_a_record_stays_small_and_holds_no_cookie() -> None:
-    prefix, large = uuid.uuid4().hex, "x" * 50_000
-    app = session_site(key_prefix=prefix)
+class Views:
+    """A session as 0.8.0 stored it, with a view for the bare ID and one for each secret."""
 
-    @app.get("/large")
-    def store(request: Request) -> None:
-        request.session["large"] = large
+    def __init__(self, **ends: float | None) -> None:
+        self.id = secrets.token_urlsafe(32)
+        self.app = session_site(user_fields="user")
+        self._key = f"starlette-session//{sha256(self.id.encode()).hexdigest()}"
+        self.store({"": ({"cart": 1}, ends.get("bare")), "new": ({"cart": 1, "user": "Ada"}, None)})
 
-    cookie = get(app, "/large")[1]["set-cookie"]
-    for _ in range(50):
-        cookie = get(app, "/add/cart", cookie)[1]["set-cookie"]
-    session_id, secret = cookie.partition(";")[0].removeprefix("session=").split(".")
-    with annulet.sync.connect(URL) as client:
-        key = f"starlette-session/{prefix}/{sha256(session_id.encode()).hexdigest()}"
-        entry = client.bucket("strong").get(key)
-    assert entry and len(entry.value) < 1.5 * len(large) and secret not in entry.text()
+    def store(self, views: dict[str, tuple[object, float | None]]) -> None:
+        record = [
+            {"digest": sha256(secret.encode()).hexdigest(), "fields": fields, "ends_at": ends_at}
+            | {"issued_at": 0, "shared": []}
+            for secret, (fields, ends_at) in views.items()
+        ]
+        with annulet.sync.connect(URL) as client:
+            client.bucket("strong").put_json(self._key, record, ttl=600)
+
+    def visit(self, secret: str, path: str = "/") -> tuple[Any, str | None]:
+        _, headers, body = get(self.app, path, f"session={self.id}.{secret}".rstrip("."))
+        return json.loads(body), headers.get("set-cookie")
+
+
+def test_a_save_through_a_view_keeps_its_cookie_and_shows_nothing_to_the_bare_id() -> None:
+    views = Views()
+    assert views.visit("")[0] == {"cart": 1}
+    assert f"={views.id}.new;" in str(views.visit("new", '/set/{"cart": 2}')[1])
+    assert views.visit("new")[0] == {"cart": 2, "user": "Ada"}
+    assert views.visit("")[0] == views.visit("other")[0] == {}
+
+
+def test_a_view_that_is_ending_can_read_but_not_save(caplog: pytest.LogCaptureFixture) -> None:
+    views = Views(bare=time.time() + 600)
+    assert views.visit("") == ({"cart": 1}, None)
+    assert views.visit("", '/set/{"cart": 2}')[1] is None
+    assert views.visit("new")[0] == {"cart": 1, "user": "Ada"}
+    assert "discarding" in caplog.text and views.id not in caplog.text
+    assert Views(bare=time.time() - 1).visit("")[0] == {}
+
+
+def test_a_save_is_discarded_if_its_view_has_gone_meanwhile() -> None:
+    views = Views()
+
+    @views.app.get("/slow")
+    def slow(request: Request) -> None:
+        request.session["cart"] = 2
+        views.store({"new": ({"user": "Ada"}, None)})
+
+    assert views.visit("", "/slow")[1] is None
+    assert views.visit("new")[0] == {"user": "Ada"}
 
 
 def test_a_session_that_was_stored_as_its_fields_needs_the_default_cookie() -> None:
@@ -215,7 +252,7 @@ def test_a_failed_load_or_save_gives_503_and_no_cookie(unreachable: str) -> None
 @pytest.mark.parametrize("option", [{"ttl": 0}, {"ttl": "1h"}, {"renew_every": -1}, {"tll": 1}])
 def test_a_wrong_session_option_is_named(option: dict[str, Any]) -> None:
     with pytest.raises((TypeError, ValueError), match=next(iter(option))):
-        SessionMiddleware(FastAPI(), URL, **option)
+        SessionMiddleware(FastAPI(), URL, user_fields=[], **option)
 
 
 def test_a_wrong_option_fails_the_start_of_the_server() -> None:
@@ -247,7 +284,7 @@ class PlainSessionMiddleware:
 def test_an_inner_session_middleware_logs_no_one_out(is_annulet: bool) -> None:
     site, admin = session_site(), FastAPI()
     if is_annulet:
-        admin.add_middleware(SessionMiddleware, url=URL, session_cookie="admin")
+        admin.add_middleware(SessionMiddleware, url=URL, user_fields=[], session_cookie="admin")
     else:
         admin.add_middleware(PlainSessionMiddleware)
     admin.get("/")(lambda: "ok")
@@ -273,6 +310,21 @@ def test_a_burst_gets_exactly_the_limit_and_is_told_when_to_retry() -> None:
     assert sorted(sent[0]["status"] for sent in asyncio.run(burst())) == [200] * 10 + [429] * 30
     assert 3000 < int(get(app, "/")[1]["retry-after"]) < 3610
     assert get(app, "/", client=("x" * 5000, 1))[0] == 200
+
+
+def test_an_async_key_is_awaited() -> None:
+    async def tenant(request: Request) -> object:
+        return ("tenant", request.client and request.client.host)
+
+    app = limited_site(key=tenant)
+    assert [get(app, "/")[0] for _ in range(12)].count(200) == 10
+    assert get(app, "/", client=("other", 1))[0] == 200
+
+
+@pytest.mark.parametrize("key", [object(), [object()], Request], ids=["object", "element", "class"])
+def test_a_key_that_identifies_no_client_is_refused(key: object) -> None:
+    with pytest.raises(TypeError, match=r"\((object|ABCMeta)\): return a string"):
+        get(limited_site(key=lambda _: key), "/")
 
 
 def test_limits_that_differ_share_no_count() -> None:

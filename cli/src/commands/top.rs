@@ -20,9 +20,9 @@ use std::time::Duration;
 /// The most nodes that take their samples at a time.
 pub(crate) const CONCURRENT_MAX: usize = 128;
 /// A longer key is shortened, because it may be a secret.
-const SHOWN_BYTES_MAX: usize = 24;
+const SHOWN_CHARS_MAX: usize = 24;
 /// How much of its start and its end remains.
-const KEPT_BYTES: (usize, usize) = (16, 4);
+const KEPT_CHARS: (usize, usize) = (16, 4);
 
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
@@ -164,7 +164,7 @@ async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failu
     print(title, &view, &largest, args)?;
     print_groups(&view, &groups, are_groups_sampled, args)?;
     let mut shown = hottest.iter().chain(&largest).chain(&groups);
-    if !args.full_keys && shown.any(|(usage, _)| usage.key.len() > SHOWN_BYTES_MAX) {
+    if shown.any(|(usage, _)| shown_key(&usage.key, args) != output::readable(&usage.key)) {
         output::note("long keys are shortened, because they may be secrets: see --full-keys");
     }
     for (node, error) in errors {
@@ -277,9 +277,12 @@ fn print(title: &str, view: &View, keys: &Ranking<'_>, args: &TopArgs) -> Result
 }
 
 fn shown_key(key: &[u8], args: &TopArgs) -> String {
-    if args.full_keys || key.len() <= SHOWN_BYTES_MAX {
-        return output::brief(key);
+    let shown = output::readable(key);
+    let count = shown.chars().count();
+    if args.full_keys || count <= SHOWN_CHARS_MAX || str::from_utf8(key).is_err() {
+        return shown;
     }
-    let (start, end) = (&key[..KEPT_BYTES.0], &key[key.len() - KEPT_BYTES.1..]);
-    format!("{}...{}", output::brief(start), output::brief(end))
+    let start: String = shown.chars().take(KEPT_CHARS.0).collect();
+    let end: String = shown.chars().skip(count - KEPT_CHARS.1).collect();
+    format!("{start}...{end}")
 }

@@ -37,3 +37,19 @@ impl Scope {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_two_live_stores_of_one_bucket_and_name_cause_a_warning() {
+        let has_warned = || SCOPES.lock().unwrap()[&("web".into(), "id".into())].has_warned;
+        drop(Scope::enter("web", "id"));
+        let _others = [("web", "id"), ("web", "admin"), ("other", "id")]
+            .map(|(bucket, name)| Scope::enter(bucket, name));
+        assert!(!has_warned());
+        let _second = Scope::enter("web", "id");
+        assert!(has_warned());
+    }
+}

@@ -39,7 +39,7 @@ async fn overlapping_saves_are_stored_in_call_order_and_do_not_undo_a_delete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_save_does_not_log_the_previous_user_in() {
+async fn a_slow_save_wins_but_undoes_no_logout() {
     let cluster = Cluster::start(1).await;
     let client = cluster.admin().await;
     for mode in [Mode::Lww, Mode::Strong] {
@@ -101,16 +101,15 @@ async fn check_two_saves_of_one_request(store: &Store) {
 async fn check_changes_of_the_user(store: &Store) {
     let [ada, bob, eve] = ["ada", "bob", "eve"].map(|name| json!({ "sub": name }));
     let nobody = Value::Null;
-    for (loaded, meanwhile, saved, user, step) in [
-        (&ada, &bob, &ada, &bob, 0),
-        (&ada, &nobody, &ada, &nobody, 0),
-        (&ada, &nobody, &eve, &nobody, 0),
-        (&ada, &bob, &eve, &eve, 2),
-        (&nobody, &bob, &nobody, &bob, 2),
-        (&ada, &ada, &ada, &ada, 2),
-        (&ada, &ada, &bob, &bob, 2),
-        (&nobody, &nobody, &ada, &ada, 2),
-        (&ada, &bob, &nobody, &nobody, 2),
+    for (loaded, meanwhile, saved, user) in [
+        (&ada, &bob, &ada, &ada),
+        (&ada, &nobody, &ada, &nobody),
+        (&ada, &nobody, &eve, &nobody),
+        (&ada, &bob, &eve, &eve),
+        (&nobody, &bob, &nobody, &nobody),
+        (&ada, &ada, &bob, &bob),
+        (&nobody, &nobody, &ada, &ada),
+        (&ada, &bob, &nobody, &nobody),
     ] {
         let (slow, other) = two_requests(store, loaded).await;
         set_user(&other, meanwhile).await;
@@ -119,7 +118,7 @@ async fn check_changes_of_the_user(store: &Store) {
         slow.save().await.unwrap();
         let mut stored = store.load(&slow.id().unwrap()).await.unwrap().unwrap();
         stored.data.remove("annulet.loaded");
-        let mut expected = HashMap::from([("step".to_owned(), json!(step))]);
+        let mut expected = HashMap::from([("step".to_owned(), json!(2))]);
         expected.extend((!user.is_null()).then(|| ("user".to_owned(), user.clone())));
         assert_eq!(stored.data, expected, "{loaded}, {meanwhile}, {saved}");
     }
