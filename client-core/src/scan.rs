@@ -7,9 +7,7 @@ mod reads;
 use crate::bucket::Bucket;
 use crate::options::{ReadOptions, with_expiry};
 use annulet_coordinator::scan::part::Part;
-use annulet_coordinator::scan::{
-    self, Order, PageLimits, ScanDone, Selection, token_range_after,
-};
+use annulet_coordinator::scan::{self, Order, PageLimits, ScanDone, Selection, token_range_after};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;

@@ -14,7 +14,9 @@ use tower_sessions::{Expiry, MemoryStore, Session, SessionManagerLayer, SessionS
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-const FIELDS: [&str; 8] = ["user", "cart", "account", "seen", "flashes", "tab0", "tab1", "tab2"];
+const FIELDS: [&str; 8] = [
+    "user", "cart", "account", "seen", "flashes", "tab0", "tab1", "tab2",
+];
 
 async fn run(session: Session, steps: &str) -> Result<String, Failure> {
     session.get_value("user").await?;

@@ -254,7 +254,9 @@ impl Bucket {
         timeout_ms: Option<f64>,
     ) {
         let options = writing(level.as_ref(), timeout_ms, None, None);
-        let delete = self.bucket.delete_prefix(bytes_of(prefix), across_groups, options);
+        let delete = self
+            .bucket
+            .delete_prefix(bytes_of(prefix), across_groups, options);
         self.port.begin(id, delete);
     }
 

@@ -83,7 +83,8 @@ async fn run(keys: Keys, flags: &ClearArgs, common: &Common) -> Result<Exit, Fai
     session.client.mark_bulk();
     let done = async {
         session.check_bucket().await?;
-        let deletion = Deletion::plan(&session.bucket, keys.clone(), &session.writing(None)).await?;
+        let deletion =
+            Deletion::plan(&session.bucket, keys.clone(), &session.writing(None)).await?;
         if flags.dry_run {
             return count(&deletion, &session).await;
         }

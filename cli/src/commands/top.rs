@@ -230,7 +230,12 @@ fn groups_to_json(view: &View, groups: &Ranking<'_>) -> Vec<Value> {
 }
 
 /// Prints nothing for a cluster without groups.
-fn print_groups(view: &View, groups: &Ranking<'_>, is_sample: bool, args: &TopArgs) -> Result<(), Failure> {
+fn print_groups(
+    view: &View,
+    groups: &Ranking<'_>,
+    is_sample: bool,
+    args: &TopArgs,
+) -> Result<(), Failure> {
     if groups.is_empty() {
         return Ok(());
     }

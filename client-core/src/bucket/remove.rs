@@ -168,7 +168,11 @@ impl Bucket {
     ///
     /// # Errors
     /// As `delete_prefix`.
-    pub async fn delete_prefix_across_groups(&self, prefix: impl AsRef<[u8]>, options: &WriteOptions) -> Result<u64> {
+    pub async fn delete_prefix_across_groups(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        options: &WriteOptions,
+    ) -> Result<u64> {
         let prefix = Bytes::copy_from_slice(prefix.as_ref());
         self.delete_all(Keys::AcrossGroups(prefix), options).await
     }
@@ -220,7 +224,11 @@ impl Bucket {
     ///
     /// # Errors
     /// As `delete_group`.
-    pub async fn delete_group_with(&self, group: impl AsRef<[u8]>, options: &WriteOptions) -> Result<u64> {
+    pub async fn delete_group_with(
+        &self,
+        group: impl AsRef<[u8]>,
+        options: &WriteOptions,
+    ) -> Result<u64> {
         let group = Bytes::copy_from_slice(group.as_ref());
         self.delete_all(Keys::Group(group), options).await
     }

@@ -93,8 +93,12 @@ impl World {
             );
             for side in [Side::Read, Side::Write].repeat(100) {
                 if let Some((there_us, back_us)) = lag_us {
-                    core.peers
-                        .record_time(side, cluster.last, START_US / 1_000, there_us + back_us);
+                    core.peers.record_time(
+                        side,
+                        cluster.last,
+                        START_US / 1_000,
+                        there_us + back_us,
+                    );
                 }
             }
             (core, rng.random_range(0..=skew_us_max))
