@@ -32,7 +32,7 @@ export PYTHONPATH=$tests:$root/tests/support:$root/bindings/python/tests PYTEST_
 status=0
 for versions in ${FRAMEWORKS:-oldest newest}; do
     case $versions in
-    oldest) python=python3 selection=("$tests" --ignore "$tests/test_deployments.py") ;;
+    oldest) python=python3 selection=("$tests" --ignore="$tests"/test_{deployments,newest_python}.py) ;;
     # Django 6 needs a newer Python than the other tests do.
     newest) python=$("$root/scripts/tool.sh" python3.13) selection=("$tests") ;;
     *)

@@ -41,7 +41,7 @@ systemd-analyze) source=debian package=systemd ;;
 llvm-profdata-*) source=conda package=llvm-tools-${program##*-} ;;
 mdbook) source=conda package=mdbook=0.5 ;;
 minio) source=conda package=minio-server ;;
-python3.13) source=conda package=python=3.13 ;;
+python3.13 | python3.15) source=conda package=python=${program#python} ;;
 valkey-server | valkey-cli | valkey-benchmark)
     source=conda package=valkey-server=9.1 home=$cache/valkey-server
     ;;

@@ -3,7 +3,7 @@
     pip install fastapi uvicorn
     annulet dev &
     annulet bucket create web --mode strong --grace 10m
-    annulet bucket create cache --cache 1GiB --grace 30s
+    annulet bucket create cache --cache 1GiB
     uvicorn --workers 4 --app-dir examples/python fastapi_sessions:app
     curl -c jar --json '{"name": "Ada"}' http://127.0.0.1:8000/login
     curl -b jar http://127.0.0.1:8000/
@@ -44,7 +44,7 @@ async def home(request: Request) -> dict[str, str]:
 async def log_in(
     request: Request, name: Annotated[str, Body(embed=True, max_length=100)]
 ) -> None:
-    # A new value gets a new cookie, which prevents session fixation.
+    # A change of this field renews the session's ID, which prevents session fixation.
     request.session["user"] = name
 
 

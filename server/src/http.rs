@@ -452,7 +452,10 @@ fn admit(caller: &Caller, roles: &[Role]) -> Result<(), Refused> {
             )
         }
         Caller::Known { role, name, .. } => {
-            let why = format!("`{name}` has role {role:?}, which does not permit this request");
+            let shown = |role: &Role| format!("role `{role:?}`").to_lowercase();
+            let needed: Vec<_> = roles.iter().map(shown).collect();
+            let (role, needed) = (shown(role), needed.join(" or "));
+            let why = format!("`{name}` has {role}, but this request requires {needed}");
             (StatusCode::FORBIDDEN, why)
         }
         Caller::Unusable(why) => (StatusCode::FORBIDDEN, why.clone()),

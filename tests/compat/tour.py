@@ -162,6 +162,10 @@ class Tour:
         assert len(self.cli("scan --bucket single --prefix x:")["entries"]) == 1
         assert self.cli("delete-prefix x: --bucket single --yes")["deleted"] == 1
         assert self.cli("clear --bucket single --yes")["deleted"] == 1
+        if self.client.has_command("delete-group"):
+            self.cli("bucket create erased --mode lww --group-by /")
+            assert self.cli("delete-group a --bucket erased --yes")["deleted"] == 0
+            self.cli("bucket delete erased --yes")
 
     def gateway(self) -> None:
         """Records the JSON fields of its responses too, as those of `(response)`."""

@@ -596,8 +596,14 @@ def test_back_and_reload_keep_the_bucket_prefix_page_and_key(cluster, page, expe
             expect(page.locator("#key-page")).to_have_text("Page 3")
             expect(page.locator("#key-list [aria-current]")).to_have_text(key)
             expect(page.locator("#value dd").first).to_have_text(key)
+            assert "key=" not in page.url and "cursor=" not in page.url
         page.get_by_role("button", name="First page").click()
         expect(keys).to_have_count(50)
+
+        # A bookmark of 0.8.0.
+        page.goto(page.url + "&key=z")
+        expect(page.locator("#value dd").first).to_have_text("z")
+        assert "key=" not in page.url
 
         cluster.cli("bucket", "delete", users, "--yes")
         page.reload()

@@ -135,7 +135,11 @@ def asgi_site():
             return session.clear() if replacement is None else request.scope.update(replacement)
 
         def renew_id():
-            return starsessions.regenerate_session_id(request) if IS_USUAL else session.regenerate()
+            if not IS_USUAL:
+                return session.regenerate()
+            # starsessions would keep the old record.
+            store.data.pop(starsessions.get_session_id(request), None)
+            return starsessions.regenerate_session_id(request)
 
         session, query = request.session, request.query_params
         shown = await asyncio.to_thread(run, session, query["steps"], renew_id, end)

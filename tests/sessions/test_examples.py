@@ -81,7 +81,7 @@ site.query_database = bad
 
 
 def test_the_fastapi_site_survives_a_hung_and_a_failing_database(cluster, tmp_path):
-    cluster.cli("bucket", "create", "cache", "--cache", "1GiB", "--grace", "30s")
+    cluster.cli("bucket", "create", "cache", "--cache", "1GiB")
     (tmp_path / "bad.py").write_text(BAD_DATABASE)
     env = Build.current().env(cluster.profile) | {"PYTHONPATH": str(ROOT / "examples/python")}
 

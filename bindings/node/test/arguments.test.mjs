@@ -35,6 +35,7 @@ test('wrong types are type errors that say what is expected', async () => {
     [() => bucket.get(7), /a key must be a string or a Uint8Array, not number/],
     [() => bucket.get(), /not undefined/],
     [() => bucket.put('k', 7), /a value must be a string, a Buffer or a Uint8Array, not number/],
+    [() => bucket.put('k', {}), /not Object: to store it as JSON, use `putJson`/],
     [() => bucket.putJson('k', undefined), /must be representable as JSON, not undefined/],
     [() => bucket.putJson('k', 1n), /BigInt/],
     [() => bucket.increment('k'), /an amount must be an integer, not undefined/],

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
+import { runInNewContext } from 'node:vm'
 import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -49,10 +50,37 @@ test('every call that takes a value takes text', async () => {
   assert.equal((await carts.getMerged('text', (all) => all.sort().join('+'))).text(), 'a+b')
 })
 
+test('durations and times can be Temporal values, and a scan can start after null', async () => {
+  const end = Temporal.Instant.from('2100-01-01T00:00Z')
+  const timeoutMs = Temporal.Duration.from({ seconds: 30 })
+  for (const expiresAtMs of [end, end.toZonedDateTimeISO('Asia/Tokyo')]) {
+    await plain.put('temporal', 'v', { expiresAtMs, timeoutMs })
+    assert.equal((await plain.get('temporal')).expiresAtMs, end.epochMilliseconds)
+  }
+  await plain.touch('temporal', { ttlMs: Temporal.Duration.from({ days: 1 }) })
+  const hours = ((await plain.get('temporal')).expiresAtMs - Date.now()) / 3_600_000
+  assert.equal(Math.round(hours), 24)
+  const month = Temporal.Duration.from({ months: 1 })
+  await assert.rejects(plain.touch('temporal', { ttlMs: month }), /pass days/)
+  const expiresAtMs = Temporal.PlainDate.from('2100-01-01')
+  await assert.rejects(plain.touch('temporal', { expiresAtMs }), /ZonedDateTime, not PlainDate/)
+  const keys = await Array.fromAsync(plain.scan({ prefix: 'temporal', startAfter: null }))
+  assert.deepEqual(keys.map(String), ['temporal'])
+})
+
 test('JSON that would lose contents is refused', async () => {
+  class Cart {
+    #items = ['tent']
+    get items() {
+      return this.#items
+    }
+  }
   const kept = [new Date(0), undefined, {}, Object.create(null), Object(1), new URL('a:b')]
+  kept.push(runInNewContext('({})'), Object.assign(new Cart(), { owner: 'ada' }))
   await plain.putJson('lossy', kept)
   const lossy = [new Set([1]), new Map([[1, 2]]), NaN, -Infinity, /a/, new URLSearchParams('a=1')]
+  lossy.push(new Cart(), Object.assign(new Error('declined'), { code: 402 }), [new Date(NaN)])
+  await assert.rejects(plain.putJson('lossy', new Date(NaN)), /invalid date/)
   for (const lost of lossy) {
     for (const value of [lost, { a: [lost] }, { toJSON: () => lost }]) {
       await assert.rejects(plain.putJson('lossy', value), { name: 'TypeError', message: /^JSON/ })

@@ -45,6 +45,8 @@ export async function carts(signal: AbortSignal): Promise<void> {
   const count: bigint = await carts.increment('n', 1, { mustExist: true })
   await using lock = await carts.lock('job', 10_000, { timeoutMs: 0, signal })
   if (lock.isHeld && lock.token > count) await carts.deletePrefix('user:')
+  await carts.deleteGroup('user:7', { timeoutMs: Temporal.Duration.from({ seconds: 1 }) })
+  await carts.touch('cart', { expiresAtMs: Temporal.Now.instant() })
   await connect({ seeds: ['a:1'], addressMap: { 'a:1': 'b:2' }, lazy: true })
   await connect({ url: 'annulet://a:1', addressMap: new Map([['a:1', 'b:2']]) })
   // @ts-expect-error: a value is bytes or text

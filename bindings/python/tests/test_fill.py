@@ -126,6 +126,31 @@ def test_a_hung_computation_gives_up_its_lock(pages: annulet.sync.Bucket) -> Non
         assert pages.get_or_compute("hung", hang, locks="strong", wait=0.2).value == b"other"
 
 
+@pytest.mark.parametrize(("locks", "clients"), [(None, 1), ("strong", 10)])
+def test_after_the_wait_one_caller_computes_and_the_others_wait_again(
+    locks: str | None, clients: int
+) -> None:
+    key, began, second_began = uuid.uuid4().hex, [], Event()
+
+    def compute() -> str:
+        began.append(time.monotonic())
+        if len(began) > 1:
+            second_began.set()
+        await_misses(connected, 10)
+        assert second_began.wait(PATIENCE)
+        # Long enough for all others to begin, if they were released.
+        time.sleep(0.7)
+        return "page"
+
+    def call(client: annulet.sync.Client) -> str:
+        return client.bucket("filled").get_or_compute(key, compute, locks=locks, wait=2).text()
+
+    with ExitStack() as stack, ThreadPoolExecutor(10) as pool:
+        connected = [stack.enter_context(annulet.sync.connect(URL)) for _ in range(clients)]
+        assert list(pool.map(call, connected * (10 // clients))) == ["page"] * 10
+    assert 2 <= len(began) <= 2 + (began[-1] - began[1]) / 1.5
+
+
 def test_recursion_does_not_wait_for_itself(pages: annulet.sync.Bucket) -> None:
     def nested(depth: int) -> bytes:
         compute = (lambda: nested(depth - 1) + b"+") if depth else bytes

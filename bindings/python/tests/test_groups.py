@@ -101,6 +101,7 @@ def test_adapters_refuse_a_separator_of_their_prefix_before_they_write(
 def test_flask_sessions_refuse_the_separator_of_their_own_prefix() -> None:
     app = flask.Flask(__name__)
     app.config.update(TESTING=True, SESSION_CACHELIB=CachelibCache(COLON, approximate=True))
+    app.config["SESSION_USER_FIELDS"] = ["user"]
     Session(app)
     app.add_url_rule("/", "log_in", lambda: flask.session.setdefault("user", "ada"))
     with pytest.raises(RuntimeError, match=REFUSAL):

@@ -124,6 +124,15 @@ def test_keys_stay_and_invalidation_needs_only_their_arguments(pages: annulet.sy
         invalidate(load, db=None)
 
 
+def test_the_log_names_the_type_of_an_element(caplog: pytest.LogCaptureFixture) -> None:
+    @memoize(URL, "users:{users}")
+    def total(users: list[Any]) -> int:
+        return len(users)
+
+    assert total([1, {"user": SimpleNamespace()}]) == 2
+    assert "(SimpleNamespace)" in caplog.text
+
+
 def test_invalidate_takes_any_type_and_raises_if_it_cannot_make_the_key() -> None:
     function = counting("{user.id}")
     assert function(SimpleNamespace(id="named")) == 0

@@ -5,6 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import indent
+
+from test_tutorial import DOCS, blocks
 
 PACKAGE = Path(__file__).parent.parent
 
@@ -48,3 +51,43 @@ def test_the_types_of_the_blocking_client_are_made_from_the_others() -> None:
     ).stdout
     stub = PACKAGE / "python" / "annulet" / "sync.pyi"
     assert stub.read_text() == made, "run tools/sync_stub.py --write"
+
+
+# The names that the manual's fragments take for granted.
+PRELUDE = """
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any
+import annulet, annulet.sync, flask
+publish: Any
+render: Any
+report: Any
+app: flask.Flask
+flags: annulet.Bucket
+pages: annulet.Bucket
+chats: annulet.sync.Bucket
+users: annulet.sync.Bucket
+"""
+INVALIDATION = """
+from typing_extensions import assert_type
+from annulet import Written
+from annulet.caching import invalidate
+async def example() -> None:
+    assert_type(await invalidate(example), Written)
+    assert_type(invalidate(len, "key"), Written)
+"""
+
+
+def test_the_examples_of_the_manual_pass_the_type_checker(tmp_path: Path) -> None:
+    pages = [*DOCS.rglob("*.md"), DOCS.parent / "README.md", PACKAGE / "README.md"]
+    examples = [(page.stem, block) for page in pages for block in blocks(page, "python")]
+    assert len(examples) > 30
+    for number, (page, block) in enumerate(examples):
+        # Such an example does not check whether the key that it has just written exists.
+        flags = "# mypy: disable-error-code=union-attr\n" if ".get(" in block and ".put" in block else ""
+        client = "annulet.Client" if "await " in block else "annulet.sync.Client"
+        text = f"{flags}{PRELUDE}client: {client}\nasync def example() -> None:\n{indent(block, '    ')}"
+        (tmp_path / f"{page.replace('-', '_')}_{number}.py").write_text(text)
+    (tmp_path / "mypy.ini").write_text("[mypy]\n[mypy-flask_limiter.*]\nignore_missing_imports = true")
+    (tmp_path / "invalidation.py").write_text(INVALIDATION)
+    run("-m", "mypy", "--check-untyped-defs", ".", cwd=tmp_path)

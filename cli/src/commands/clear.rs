@@ -66,11 +66,11 @@ pub(crate) async fn delete_prefix(
     } else {
         Keys::Prefix
     };
-    run(keys(bytes_of(args.prefix).into()), &args.flags, common).await
+    run(keys(bytes_of(args.prefix)), &args.flags, common).await
 }
 
 pub(crate) async fn delete_group(args: DeleteGroupArgs, common: &Common) -> Result<Exit, Failure> {
-    let keys = Keys::Group(bytes_of(args.group).into());
+    let keys = Keys::Group(bytes_of(args.group));
     run(keys, &args.flags, common).await
 }
 

@@ -107,6 +107,7 @@ fn the_gateway_pages_through_a_group(dev: &Dev) {
     let list = "/v1/kv/chats?prefix=a/&reverse=true&start_after=a/4&limit=2";
     let first = gateway.get(list).expect(200).json();
     assert_eq!(keys(&first), json!(["a/3", "a/2"]));
+    assert_eq!(gateway.get(&format!("{list}&cursor=")).json(), first);
     let cursor = first["cursor"].as_str().unwrap();
     let last = gateway.get(&format!("{list}&cursor={cursor}")).json();
     assert_eq!(

@@ -56,6 +56,20 @@ fn the_hottest_and_the_largest_keys_of_every_mode_are_listed() {
 }
 
 #[test]
+fn a_key_that_can_be_a_cookie_is_shortened_unless_asked_for() {
+    let dev = Dev::start();
+    let key = "session:Zm9yIHRoZSB0ZXN0IG9ubHk";
+    dev.run(&["put", key, "v", "--level", "all"]).expect(0);
+    let top = |flags: &[&str]| dev.run(&[&["top", "--duration", "1ms"], flags].concat());
+    let shortened = top(&[]).expect(0);
+    assert!(shortened.text().contains("session:Zm9yIHRo...ubHk "));
+    assert!(shortened.stderr.contains("--full-keys"));
+    for flag in ["--full-keys", "--json"] {
+        assert!(top(&[flag]).expect(0).text().contains(key));
+    }
+}
+
+#[test]
 fn a_bucket_whose_load_is_spread_over_new_keys_is_named() {
     let dev = Dev::start();
     let place = &dev.place;

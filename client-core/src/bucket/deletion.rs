@@ -1,7 +1,6 @@
 //! Deletes the keys that a scan finds, page by page.
 
 use super::Bucket;
-use crate::net::host::Host;
 use crate::options::{ReadOptions, WriteOptions};
 use crate::scan::{Scan, ScanOptions, ScanPage};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};

@@ -1,6 +1,7 @@
 //! Forgets the `lww` writes that fail or are cancelled between their timestamp and their start.
 
 use super::Bucket;
+use crate::net::host::Host;
 use annulet_coordinator::client::OpContext;
 use annulet_protocol::hash::KeyId;
 use smallvec::SmallVec;

@@ -136,6 +136,7 @@ class Client:
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
         - `if_absent`: return an existing bucket of this name, mode and separator, unchanged.
+          That needs no role.
         - `group_by`: one ASCII character. Keys that agree up to it form a group, which is stored
           together and can be scanned in order.
         - `group_max_bytes`: the limit on one copy of each group, by default 1 GiB.
@@ -356,7 +357,7 @@ class Bucket:
         In an outage the value is computed and returned, with an empty `version`.
 
         - `locks`: the name of a strong bucket, so that usually only one of all clients computes.
-        - `wait`: how long to wait for other computations before computing too, by default 10 s.
+        - `wait`: how long a computation may take before one waiter computes too, by default 10 s.
         - `timeout`: applies to each read and write, and not to `compute`.
         """
     def exists(
@@ -431,7 +432,10 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[int]:
-        """x"""
+        """Deletes one key group like `delete_prefix`, including the key that equals its name.
+
+        Raises `InvalidInput` if the name contains the separator, or the bucket has no groups.
+        """
     def delete_prefix(
         self,
         prefix: _Key,
@@ -443,6 +447,7 @@ class Bucket:
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
 
         This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        In a bucket with key groups, a prefix without the separator needs `across_groups`.
         """
     def clear(
         self,
@@ -592,9 +597,9 @@ class Bucket:
         stale: bool = False,
         raise_on_error: Literal[True] = True,
     ) -> _Call[list[Entry | None]]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+        """Reads many keys, and returns an `Entry` or `None` for each, in order.
 
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
+        If a key fails, it raises as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -606,9 +611,9 @@ class Bucket:
         stale: bool = False,
         raise_on_error: bool,
     ) -> _Call[list[Entry | Error | None]]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+        """Reads many keys, and returns an `Entry` or `None` for each, in order.
 
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
+        If a key fails, it raises as `multi_put` does.
         """
     @overload
     def multi_put(

@@ -66,7 +66,7 @@ def memoize(
 
 
 @overload
-def invalidate(  # type: ignore[overload-overlap]
+def invalidate(
     function: Callable[..., Coroutine[Any, Any, Any]], /, *args: Any, **kwargs: Any
 ) -> Coroutine[Any, Any, Written]: ...
 

@@ -1,9 +1,10 @@
 # Made by tools/sync_stub.py from __init__.pyi.
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from os import PathLike
 from types import TracebackType
-from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload
+from typing import Any, Generic, Literal, TypeAlias, TypeVar, overload, type_check_only
 
 from typing_extensions import Buffer
 
@@ -118,6 +119,7 @@ class Client:
         - `cache`: a size in bytes. It sets `max_bytes`, `evict` and the other defaults of a cache.
         - `regions`: store the bucket only in these regions.
         - `if_absent`: return an existing bucket of this name, mode and separator, unchanged.
+          That needs no role.
         - `group_by`: one ASCII character. Keys that agree up to it form a group, which is stored
           together and can be scanned in order.
         - `group_max_bytes`: the limit on one copy of each group, by default 1 GiB.
@@ -306,7 +308,7 @@ class Bucket:
         In an outage the value is computed and returned, with an empty `version`.
 
         - `locks`: the name of a strong bucket, so that usually only one of all clients computes.
-        - `wait`: how long to wait for other computations before computing too, by default 10 s.
+        - `wait`: how long a computation may take before one waiter computes too, by default 10 s.
         - `timeout`: applies to each read and write, and not to `compute`.
         """
     def exists(
@@ -374,16 +376,29 @@ class Bucket:
 
         Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
+    def delete_group(
+        self,
+        group: _Key,
+        *,
+        level: _Level | None = None,
+        timeout: _Duration | None = None,
+    ) -> int:
+        """Deletes one key group like `delete_prefix`, including the key that equals its name.
+
+        Raises `InvalidInput` if the name contains the separator, or the bucket has no groups.
+        """
     def delete_prefix(
         self,
         prefix: _Key,
         *,
+        across_groups: bool = False,
         level: _Level | None = None,
         timeout: _Duration | None = None,
     ) -> int:
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
 
         This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+        In a bucket with key groups, a prefix without the separator needs `across_groups`.
         """
     def clear(
         self,
@@ -531,25 +546,11 @@ class Bucket:
         level: _Level | None = None,
         timeout: _Duration | None = None,
         stale: bool = False,
-        raise_on_error: Literal[False] = False,
-    ) -> list[Entry | Error | None]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
-
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
-        """
-    @overload
-    def multi_get(
-        self,
-        keys: Iterable[_Key],
-        *,
-        level: _Level | None = None,
-        timeout: _Duration | None = None,
-        stale: bool = False,
-        raise_on_error: Literal[True],
+        raise_on_error: Literal[True] = True,
     ) -> list[Entry | None]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+        """Reads many keys, and returns an `Entry` or `None` for each, in order.
 
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
+        If a key fails, it raises as `multi_put` does.
         """
     @overload
     def multi_get(
@@ -561,9 +562,9 @@ class Bucket:
         stale: bool = False,
         raise_on_error: bool,
     ) -> list[Entry | Error | None]:
-        """Reads many keys, and returns an `Entry`, `None` or an `Error` for each, in order.
+        """Reads many keys, and returns an `Entry` or `None` for each, in order.
 
-        With `raise_on_error`, it raises if a key fails, as `multi_put` does.
+        If a key fails, it raises as `multi_put` does.
         """
     @overload
     def multi_put(
@@ -674,13 +675,37 @@ class Bucket:
         default, or `local_quorum`, which uses only the client's region.
         """
 
+@type_check_only
+@dataclass(frozen=True)
+class _ValueEvent(WatchEvent):
+    state: Literal["value"]
+    entry: Entry = ...
+    error: None = None
+
+@type_check_only
+@dataclass(frozen=True)
+class _AbsentEvent(WatchEvent):
+    state: Literal["absent"]
+    entry: None = None
+    error: None = None
+
+@type_check_only
+@dataclass(frozen=True)
+class _UnavailableEvent(WatchEvent):
+    state: Literal["unavailable"]
+    entry: None = None
+    error: Error = ...
+
+# A test of `state` tells a type checker which fields are set.
+_Event: TypeAlias = _ValueEvent | _AbsentEvent | _UnavailableEvent
+
 class Watch:
     """A watch of one key. It closes if it is garbage collected."""
 
     def __init__(self, native: Any) -> None: ...
     def __iter__(self) -> Watch: ...
-    def __next__(self) -> WatchEvent: ...
-    def next(self, timeout: _Duration | None = None) -> WatchEvent | None:
+    def __next__(self) -> _Event: ...
+    def next(self, timeout: _Duration | None = None) -> _Event | None:
         """Waits for the next event, or returns `None` once the watch is closed.
 
         Raises `Timeout` after `timeout` seconds, and leaves the watch open.

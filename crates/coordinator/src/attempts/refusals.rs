@@ -88,9 +88,9 @@ impl Replicas {
 
     /// Whether a replica has refused the operation for a quota. A fallback might accept it, because
     /// only a group's replicas know its size.
-    pub fn is_over_quota(&self) -> bool {
+    pub fn has_quota_refusal(&self) -> bool {
         let refuses = |replica: &Replica| replica.refusal() == Some(Scope::Request);
-        self.quota.is_some() && self.list.iter().any(refuses)
+        self.is_over_quota() && self.list.iter().any(refuses)
     }
 
     /// Whether the refusals explain a failure better than the unreachable replicas do.

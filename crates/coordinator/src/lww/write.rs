@@ -284,7 +284,7 @@ impl WriteOperation {
         let may_refuse = |one: &Replica| one.tries == 1 && self.replicas.is_prompt(one.node);
         is_put
             && self.lacks_first_copy()
-            && (self.replicas.is_over_quota() || self.replicas.iter().any(may_refuse))
+            && (self.replicas.has_quota_refusal() || self.replicas.iter().any(may_refuse))
     }
 
     fn send_hint(

@@ -257,7 +257,7 @@ impl AssignDotOperation {
         if self.completed || self.assigners.any_counts() {
             return;
         }
-        let may_fall_back = self.is_available() && !self.assigners.is_over_quota();
+        let may_fall_back = self.is_available() && !self.assigners.has_quota_refusal();
         if may_fall_back && self.assigners.next(|_| true).is_none() {
             let more = self.fallbacks.more(core, &self.ctx);
             self.assigners.add(core, now, &self.ctx, more);

@@ -3,6 +3,7 @@
 use super::batch::Batched;
 use annulet_coordinator::batch::read::BatchRead;
 use annulet_coordinator::batch::write::BatchWrite;
+use annulet_coordinator::client::Core;
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
 use annulet_coordinator::read::{ReadDone, ReadOperation};

@@ -305,3 +305,23 @@ async fn separator_is_checked_and_cannot_change() {
     let same = admin.create_bucket_with(bucket.name(), &other('/')).await;
     same.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_creation_of_an_absent_bucket_needs_the_role_admin() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let bucket = grouped(&cluster.admin().await, Mode::Strong).await;
+    let create = async |name: &str, mode| {
+        let spec = BucketSpec {
+            if_absent: true,
+            ..spec(mode)
+        };
+        client.create_bucket_with(name, &spec).await
+    };
+    create(bucket.name(), Mode::Strong).await.unwrap();
+    let error = create(bucket.name(), Mode::Lww).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Conflict, "{error}");
+    let error = create("absent", Mode::Lww).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unauthorized, "{error}");
+    assert!(error.message().contains("role `admin`"), "{error}");
+}
