@@ -159,7 +159,7 @@ function reconciled(loaded, stored, own) {
   const [before, theirs, ours] = [loaded, stored, own].map((text) => JSON.parse(text))
   // The cookie's date moves with every request, and the framework sends this request's.
   const { cookie } = ours
-  const result = reconcile({ ...before, cookie }, { ...theirs, cookie }, ours)
+  const result = reconcile({ ...before, cookie }, { ...theirs, cookie }, { ...ours, cookie })
   return isDeepStrictEqual(result, ours) ? own : JSON.stringify(result)
 }
 

@@ -309,7 +309,7 @@ test('a value can be looked at as numbers where it lies', async () => {
 })
 
 test('errors are values of several results and thrown otherwise', async () => {
-  const [one, two] = await client.bucket('nowhere').multiGet(['a', 'b'])
+  const [one, two] = await client.bucket('nowhere').multiGet(['a', 'b'], { throwOnError: false })
   assert.ok(one instanceof AnnuletError && two instanceof AnnuletError)
   const error = await client.bucket('plain').put('', Buffer.alloc(0)).catch((error) => error)
   assert.equal(error.code, 'InvalidInput')

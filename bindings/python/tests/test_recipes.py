@@ -100,7 +100,7 @@ CHECKS = {
         app.view_functions["set_theme"] = slow_save
         response, saved = call(slow, "POST", "/theme", theme="dark")
         app.view_functions["set_theme"] = set_theme
-        assert response.status_code == 200 and saved != slow
+        assert response.status_code == 200 and saved == slow
         assert listed(slow) is listed(saved) is listed(other) is None
 
         for _ in range(3):

@@ -126,7 +126,7 @@ def test_a_failure_records_only_its_type(api: Any, spans: InMemorySpanExporter) 
             await result(bucket.increment("secret-missing", 1, must_exist=True))
         with pytest.raises(ValueError, match="secret"):
             await result(bucket.update("secret", lambda _: int("secret")))
-        await result(bucket.multi_get(["secret", "secret" * 1000]))
+        await result(bucket.multi_get(["secret", "secret" * 1000], raise_on_error=False))
         await result(client.close())
         with pytest.raises(annulet.Closed):
             await result(client.delete_bucket(name="missing"))
