@@ -40,6 +40,7 @@ impl Deletion {
     ///
     /// # Errors
     /// `InvalidInput` if the keys do not suit the bucket, or as a read if that is unknown.
+    #[doc(hidden)]
     pub async fn plan(bucket: &Bucket, keys: Keys, options: &WriteOptions) -> Result<Self> {
         let (level, timeout) = (options.level, options.timeout);
         let planned = async {
@@ -82,6 +83,7 @@ impl Deletion {
     ///
     /// # Errors
     /// As a read.
+    #[doc(hidden)]
     pub async fn has_bare_key(&self) -> Result<bool> {
         let Some(key) = self.bare_key.clone() else {
             return Ok(false);
@@ -99,6 +101,7 @@ impl Deletion {
     ///
     /// # Errors
     /// As [`Bucket::delete_prefix`].
+    #[doc(hidden)]
     pub async fn run(&self) -> Result<u64> {
         // The scan does not list a cached key that another client has deleted.
         let _writing = self.bucket.writing_prefix(&self.scan.prefix);

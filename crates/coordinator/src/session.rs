@@ -70,7 +70,7 @@ struct Entry {
     used: u64,
     /// The bucket's number, if known.
     bucket: Option<u32>,
-    /// The key, if this process has used it or the token had it. Without it the entry cannot be settled.
+    /// The key, if this process has used it or the token had it. Settling the entry needs it.
     key: Option<Bytes>,
     /// The key's position in a grouped bucket. A token omits it once a majority holds `known`.
     group: Option<KeyHash>,

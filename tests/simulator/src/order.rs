@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `linearizable` | the history is linearizable, unless a replica fails during it |
 //! | `lost` | no read returns a write that had finished before another finished write began |
-//! | `own-order` | the last value is not one that a later, finished write of its client has followed |
+//! | `own-order` | no later, finished write of its client has followed the last value |
 //! | `available` | no call fails |
 
 mod clients;

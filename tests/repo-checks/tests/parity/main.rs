@@ -264,8 +264,11 @@ impl Method {
         let options = self.options.iter().flat_map(|options| fields(options));
         let meant = options.filter(|option| !meaningless.contains(&option.as_str()));
         let keeps_ttl = KEEPING_TTL.contains(&self.name.as_str());
+        // The facade takes this option as an argument.
+        let own = (self.name == "delete_prefix").then(|| "across_groups".to_owned());
         meant
             .filter(|option| option != "keep_ttl" || keeps_ttl)
+            .chain(own)
             .collect()
     }
 }
