@@ -169,18 +169,11 @@ public final class Bucket: Sendable {
     /// Deletes every key that starts with a non-empty prefix, and returns how many it found.
     ///
     /// This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
-    /// In a bucket with key groups, the prefix must contain the separator.
+    /// In a bucket with key groups, a prefix without the separator needs `acrossGroups`.
     @discardableResult
     public func deletePrefix(
-        _ prefix: some Key, level: Level? = nil, timeout: Duration? = nil
-    ) async throws -> Int {
-        try await deletePrefix(prefix, acrossGroups: false, level: level, timeout: timeout)
-    }
-
-    /// The same, and `acrossGroups` allows a prefix without the separator, which matches many.
-    @discardableResult
-    public func deletePrefix(
-        _ prefix: some Key, acrossGroups: Bool, level: Level? = nil, timeout: Duration? = nil
+        _ prefix: some Key, acrossGroups: Bool = false, level: Level? = nil,
+        timeout: Duration? = nil
     ) async throws -> Int {
         let (prefix, options) = (prefix.keyBytes, writing(level, timeout))
         try checkFits([prefix.count], outcome: .notApplied)
