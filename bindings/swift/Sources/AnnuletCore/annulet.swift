@@ -672,9 +672,11 @@ public protocol BucketProtocol: AnyObject, Sendable {
     
     func delete(token: Token, key: Data, options: WriteOptions) async throws  -> Written
     
+    func deleteGroup(token: Token, group: Data, options: WriteOptions) async throws  -> UInt64
+    
     func deleteIfVersion(token: Token, key: Data, version: String, options: WriteOptions) async throws  -> Written
     
-    func deletePrefix(token: Token, prefix: Data, options: WriteOptions) async throws  -> UInt64
+    func deletePrefix(token: Token, prefix: Data, acrossGroups: Bool, options: WriteOptions) async throws  -> UInt64
     
     func exists(token: Token, key: Data, options: ReadOptions) async throws  -> Bool
     
@@ -854,6 +856,22 @@ open func delete(token: Token, key: Data, options: WriteOptions)async throws  ->
         )
 }
     
+open func deleteGroup(token: Token, group: Data, options: WriteOptions)async throws  -> UInt64  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_bucket_delete_group(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(group),FfiConverterTypeWriteOptions_lower(options)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
+            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
+            freeFunc: ffi_annulet_swift_rust_future_free_u64,
+            liftFunc: FfiConverterUInt64.lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
 open func deleteIfVersion(token: Token, key: Data, version: String, options: WriteOptions)async throws  -> Written  {
     return
         try  await uniffiRustCallAsync(
@@ -870,12 +888,12 @@ open func deleteIfVersion(token: Token, key: Data, version: String, options: Wri
         )
 }
     
-open func deletePrefix(token: Token, prefix: Data, options: WriteOptions)async throws  -> UInt64  {
+open func deletePrefix(token: Token, prefix: Data, acrossGroups: Bool, options: WriteOptions)async throws  -> UInt64  {
     return
         try  await uniffiRustCallAsync(
             rustFutureFunc: {
                 uniffi_annulet_swift_fn_method_bucket_delete_prefix(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(prefix),FfiConverterTypeWriteOptions_lower(options)
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(prefix),FfiConverterBool.lower(acrossGroups),FfiConverterTypeWriteOptions_lower(options)
                 )
             },
             pollFunc: ffi_annulet_swift_rust_future_poll_u64,
@@ -5317,10 +5335,13 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_bucket_delete() != 10793) {
         return InitializationResult.apiChecksumMismatch
     }
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_group() != 38846) {
+        return InitializationResult.apiChecksumMismatch
+    }
     if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 30758) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 5443) {
+    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 8250) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_exists() != 52339) {

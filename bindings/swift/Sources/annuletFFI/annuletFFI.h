@@ -283,6 +283,11 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_clear(uint64_t ptr, uint64_t toke
 uint64_t uniffi_annulet_swift_fn_method_bucket_delete(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_GROUP
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_GROUP
+uint64_t uniffi_annulet_swift_fn_method_bucket_delete_group(uint64_t ptr, uint64_t token, RustBuffer group, RustBuffer options
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_IF_VERSION
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_IF_VERSION
 uint64_t uniffi_annulet_swift_fn_method_bucket_delete_if_version(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer version, RustBuffer options
@@ -290,7 +295,7 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_delete_if_version(uint64_t ptr, u
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_PREFIX
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_PREFIX
-uint64_t uniffi_annulet_swift_fn_method_bucket_delete_prefix(uint64_t ptr, uint64_t token, RustBuffer prefix, RustBuffer options
+uint64_t uniffi_annulet_swift_fn_method_bucket_delete_prefix(uint64_t ptr, uint64_t token, RustBuffer prefix, int8_t across_groups, RustBuffer options
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_EXISTS
@@ -994,6 +999,12 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_clear(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE
 uint16_t uniffi_annulet_swift_checksum_method_bucket_delete(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_GROUP
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_GROUP
+uint16_t uniffi_annulet_swift_checksum_method_bucket_delete_group(void
     
 );
 #endif
