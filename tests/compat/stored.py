@@ -10,7 +10,7 @@ import tarfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from annulet import sync
 
@@ -34,7 +34,7 @@ MANIFEST = "manifest.json"
 # Configuration, data directories and client files. Certificates and logs are left out.
 PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
 POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]
-MODES = ("lww", "siblings", "strong")
+MODES: Final = ("lww", "siblings", "strong")
 # The contents of each mode's bucket in the fixtures that have no manifest.
 SAMPLES = {f"sample-{n}": f"value {n} " * (1 if n % 8 else 1000) for n in range(24)}
 # The keys of encrypted backups.

@@ -4,7 +4,6 @@ All must pass on Annulet. They must pass on the usual store too, unless `fails_o
 where Annulet promises more.
 """
 
-import json
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor

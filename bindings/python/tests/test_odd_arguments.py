@@ -34,7 +34,7 @@ def test_wrong_types_are_type_errors_that_say_what_is_expected(client: Any) -> N
     bucket = client.bucket("plain")
     with pytest.raises(TypeError, match="a key must be str or bytes-like, not int"):
         bucket.get(7)
-    with pytest.raises(TypeError, match="a value must be str or bytes-like, not NoneType.*put_json"):
+    with pytest.raises(TypeError, match=r"value must be str or bytes-like, not NoneType.*put_json"):
         bucket.put("k", None)
     with pytest.raises(
         TypeError, match="a duration must be a number of seconds or a timedelta, not str"

@@ -84,10 +84,14 @@ def test_the_examples_of_the_manual_pass_the_type_checker(tmp_path: Path) -> Non
     assert len(examples) > 30
     for number, (page, block) in enumerate(examples):
         # Such an example does not check whether the key that it has just written exists.
-        flags = "# mypy: disable-error-code=union-attr\n" if ".get(" in block and ".put" in block else ""
+        reads_back = ".get(" in block and ".put" in block
+        flags = "# mypy: disable-error-code=union-attr\n" if reads_back else ""
         client = "annulet.Client" if "await " in block else "annulet.sync.Client"
-        text = f"{flags}{PRELUDE}client: {client}\nasync def example() -> None:\n{indent(block, '    ')}"
+        function = f"async def example() -> None:\n{indent(block, '    ')}"
+        text = f"{flags}{PRELUDE}client: {client}\n{function}"
         (tmp_path / f"{page.replace('-', '_')}_{number}.py").write_text(text)
-    (tmp_path / "mypy.ini").write_text("[mypy]\n[mypy-flask_limiter.*]\nignore_missing_imports = true")
+    (tmp_path / "mypy.ini").write_text(
+        "[mypy]\n[mypy-flask_limiter.*]\nignore_missing_imports = true"
+    )
     (tmp_path / "invalidation.py").write_text(INVALIDATION)
     run("-m", "mypy", "--check-untyped-defs", ".", cwd=tmp_path)

@@ -326,7 +326,8 @@ class Store:
         except ValueError:
             raise _not_integer(key) from None
         at = entry.expires_at
-        expiry: dict[str, Any] = {"expires_at": at} if at and at < _YEAR_10000 else {"ttl": math.inf}
+        expires = at is not None and at < _YEAR_10000
+        expiry: dict[str, Any] = {"expires_at": at} if expires else {"ttl": math.inf}
         put = self._bucket().put(self._key(key), b"%d" % count, **expiry)
         self._refuse_siblings(await put)
         return count

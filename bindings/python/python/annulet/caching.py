@@ -94,8 +94,7 @@ def _signature_of(function: Callable[..., Any]) -> Signature:
 
         # An annotation can name a class that is defined later, or only for type checkers.
         return signature(function, annotation_format=Format.FORWARDREF)
-    else:
-        return signature(function)
+    return signature(function)
 
 
 class _Cache:
