@@ -155,6 +155,7 @@ impl World {
         for (operation, (op, ..)) in request.operations.iter().zip(messages) {
             if let Operation::Accept(_) = operation {
                 self.histories.doubled(*op);
+                self.locks.doubled(*op);
             }
             for record in records(operation) {
                 let head = &record.head;

@@ -24,7 +24,7 @@ use annulet_ring::quorum::majority;
 use oracle::Ledger;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use task::{Input, Task};
 
 /// The index of the locks' name among the keys. Each strong bucket has one lock.
@@ -75,6 +75,8 @@ pub(crate) struct Locks {
     tasks: BTreeMap<u64, Task>,
     /// The operations of locks that may still run, each with its call and that call's turn.
     operations: BTreeMap<u64, (u64, u64)>,
+    /// The calls with a proposal that the network duplicated. It may be refused and also accepted.
+    doubled: BTreeSet<u64>,
     /// By client, its life and the bucket.
     queues: BTreeMap<(usize, u32, u32), Waiters>,
     /// By bucket.
@@ -117,6 +119,12 @@ impl Locks {
     /// Whether an operation belongs to a lock.
     pub(crate) fn owns(&self, op: u64) -> bool {
         self.operations.contains_key(&op)
+    }
+
+    /// The network duplicated an operation's proposal.
+    pub(crate) fn doubled(&mut self, op: u64) {
+        let call = self.operations.get(&op).map(|(call, _)| call);
+        self.doubled.extend(call);
     }
 }
 

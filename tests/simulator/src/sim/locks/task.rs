@@ -297,11 +297,14 @@ impl World {
         }
         self.leave_queue(task);
         if task.acquisition.may_hold() {
-            self.begin_release(task);
+            return self.begin_release(task);
+        }
+        if self.locks.doubled.contains(&task.call) {
+            self.coverage.hit("exemption", "refused_claim_duplicated");
         } else {
             self.record_freed(task);
-            task.phase = Phase::Over;
         }
+        task.phase = Phase::Over;
     }
 
     fn step_renewal(&mut self, task: &mut Task, step: renew::Step) {
