@@ -54,9 +54,15 @@ def test_a_cluster_of_any_origin_serves_with_a_node_down(current, fixture, tmp_p
 
         wait_for("the new addresses", has_addresses)
         check_samples(cluster, "all")
+
+        def has_level():
+            return cluster.cli("cluster", "status", code=None)["features"]["level"] >= LEVEL
+
+        # The level rises only while every node is up.
+        wait_for("the feature level to rise", has_level)
         cluster.kill(1)
         cluster.cli("bucket", "create", "new", "--cache", "1MiB")
-        assert cluster.cli("cluster", "status", code=None)["features"]["level"] >= LEVEL
+        assert has_level()
         check_samples(cluster)
 
 
