@@ -17,7 +17,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn moving_buckets_keep_every_guarantee() {
-    SEEDS.run_with_pins(&[22, 29, 36, 78, 90, 107]);
+    SEEDS.run_with_pins(&[22, 29, 30, 36, 78, 90, 107]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ const SEEDS: Seeds = Seeds {
 
 #[test]
 fn seeds_keep_every_promise() {
-    SEEDS.run_with_pins(&[1_248]);
+    SEEDS.run_with_pins(&[1_371]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn serving_from_a_rolled_back_disk_is_detected() {
 #[test]
 fn closing_a_move_to_a_joining_node_early_is_detected() {
     assert_detected_with_members(
-        232_000_000_000_667,
+        331_000_000_000_667,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -48,7 +48,7 @@ fn removing_a_node_before_it_has_drained_is_detected() {
 #[test]
 fn decommissioning_node_that_drops_undrained_data_is_detected() {
     assert_detected_with_members(
-        68_000_000_000_118,
+        85_000_000_000_118,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

@@ -349,7 +349,7 @@ fn mistaking_a_promise_for_a_reservation_is_detected() {
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
     assert_detected(
-        155_000_000_000_519,
+        187_000_000_000_519,
         Fault::Client(Client::ReservedEarly),
         STRONG,
     );
@@ -372,7 +372,7 @@ fn reporting_an_uncommitted_expiry_is_detected() {
 #[test]
 fn strong_read_of_uncommitted_state_is_detected() {
     assert_detected(
-        2_000_000_000_046,
+        4_000_000_000_046,
         Fault::Client(Client::ReadUnsettled),
         STRONG,
     );
