@@ -6,7 +6,8 @@
 # It builds an instrumented copy of the program or library in target/pgo, trains it with
 # scripts/pgo/train.py, and runs COMMAND with the compiler flags that use the profile. Training is
 # repeated only when the copy or the training has changed. With GCC, the first training also
-# optimises RocksDB, once per machine. PGO=no runs COMMAND without any of this.
+# optimises RocksDB, once per machine. PGO=no runs COMMAND without any of this, and PGO=yes fails
+# instead of doing so.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -18,7 +19,7 @@ python) file='lib_annulet.*' build=("$root/scripts/python.sh" install dist) ;;
 node) file='libannulet_node.*' build=("$root/scripts/node.sh" install dist) ;;
 swift) file=libannulet_swift.a build=("$root/scripts/swift.sh" install dist) ;;
 *)
-    sed -n '2,9s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,10s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac
@@ -77,15 +78,21 @@ train() (
     echo "$inputs" >"$profile.inputs"
 )
 
+skip() { # reason
+    if [[ ${PGO:-} == yes ]]; then
+        echo "pgo.sh: PGO=yes, but cannot build with PGO, $1" >&2
+        exit 1
+    fi
+    echo "pgo.sh: building without PGO, $1" >&2
+    link_rocksdb
+}
+
 if [[ ${PGO:-} == no ]]; then
     link_rocksdb
 elif [[ $root$home == *' '* ]]; then
-    echo "pgo.sh: building without PGO, because compiler flags cannot hold a path with a space" >&2
-    link_rocksdb
+    skip "because compiler flags cannot hold a path with a space"
 elif ! profdata=$(find_profdata); then
-    echo "pgo.sh: building without PGO, which needs llvm-profdata $llvm:" \
-        "run \`rustup component add llvm-tools\`" >&2
-    link_rocksdb
+    skip "which needs llvm-profdata $llvm: run \`rustup component add llvm-tools\`"
 else
     server=$home/dist/annulet
     if [[ $part != cli ]]; then

@@ -4,7 +4,7 @@
 #
 #   ANNULET_DIST      the output directory (dist/)
 #   PACKAGE_PROFILE   the Cargo profile (dist)
-#   PGO               `no` builds that profile without profile-guided optimisation
+#   PGO               `no` skips that profile's profile-guided optimisation, and `yes` requires it
 #   PREBUILT_CLI      an `annulet` binary to package instead of building one
 #   PREBUILT_NODE     the same for the Node native module
 

@@ -26,6 +26,8 @@ BUCKETS = {
     "strong": "--mode strong",
     "cache": "--cache 16MiB",
     "async": "--mode lww --durability async",
+    # The keys of `bench` then form one group.
+    "grouped": "--mode lww --group-by=-",
 }
 # The callers, keys per call, value bytes and keys of each load. A lone caller is the slowest and
 # the commonest, so it runs most often.
@@ -62,6 +64,9 @@ def train_nodes(cluster: Cluster) -> None:
         bench(cluster, bucket, "get", shape)
         for flags in ([], ["--keys"]):
             cluster.build.run("scan", "--bucket", bucket, *flags, profile=cluster.profile)
+    for limit, flags in itertools.product(("20", "5000"), ([], ["--reverse"])):
+        scan = ["scan", "--bucket", "grouped", "--prefix", "bench-", "--limit", limit, *flags]
+        cluster.build.run(*scan, profile=cluster.profile)
     # Hints and repair, and then reads from files instead of memtables.
     cluster.stop(3)
     bench(cluster, "default", "put", SHAPES[2], "--no-load")

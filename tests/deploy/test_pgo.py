@@ -53,3 +53,11 @@ def test_a_build_in_a_path_with_a_space_runs_and_says_so(build, tmp_path):
     result = build(CARGO_TARGET_DIR=str(tmp_path / "my target"))
     assert result.stdout == "-Cown\n"
     assert "a path with a space" in result.stderr
+
+
+@pytest.mark.parametrize(("target", "cause"), [("target", "llvm-profdata"), ("my target", "space")])
+def test_a_build_that_requires_pgo_fails_without_it(build, tmp_path, target, cause):
+    with pytest.raises(subprocess.CalledProcessError) as failed:
+        build(PGO="yes", CARGO_TARGET_DIR=str(tmp_path / target))
+    assert not failed.value.stdout
+    assert cause in failed.value.stderr

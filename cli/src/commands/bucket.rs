@@ -74,8 +74,7 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     eviction: EvictionArgs,
     /// Store the keys that agree up to this ASCII character together and in order, so that a scan
-    /// of one group reads nothing else. Cannot be changed later. Clients of 0.7.0 cannot use such a
-    /// bucket, and their backups of all buckets fail
+    /// of one group reads nothing else. Cannot be changed later
     #[arg(long, value_name = "CHAR", value_parser = parse_separator)]
     group_by: Option<char>,
     /// Limit on one copy of each group's keys and values [default: 1GiB]
@@ -225,12 +224,6 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
     args.eviction.check(spec.max_bytes.or(spec.cache))?;
     let created = client.create_bucket_with(args.name, &spec).await;
     let bucket = created.map_err(refused)?;
-    if spec.group_by.is_some() && !common.json {
-        output::note(
-            "note: clients of 0.7.0 cannot use this bucket, and their backups of all buckets now \
-             fail: upgrade the applications, gateways and backup jobs",
-        );
-    }
     let view = client.view();
     let mut object = report::settings_json(&bucket, &view);
     object["created"] = true.into();

@@ -544,6 +544,9 @@ fn load_siblings_twice(dev: &Dev) {
         let has_warned = warnings.contains("not optimised");
         assert_eq!(has_warned, cfg!(debug_assertions), "{warnings}");
     }
+    let huge = [&bench[..bench.len() - 1], &["1000000000"]].concat();
+    dev.run(&huge).expect(2);
+    dev.run(&[&huge[..], &["--no-load"]].concat()).expect(0);
     let key = "bench-000000000007";
     let left = dev.run(&["get", key, "--bucket", "beside", "--json"]);
     let left = left.expect(0).object();

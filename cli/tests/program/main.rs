@@ -9,6 +9,7 @@ mod consistency;
 mod gateway;
 mod generate;
 mod groups;
+mod import_keys;
 mod init;
 mod members;
 mod misreadings;

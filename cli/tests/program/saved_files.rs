@@ -69,7 +69,8 @@ fn rows_that_do_not_become_keys_of_their_own_are_reported() {
     assert_eq!(summary["warnings"], json!([]));
     assert_eq!(dev.run(&["get", "a"]).text(), "\"nut");
 
-    let done = import("--prefix p:", "sku,item\na,1\nsku,item\n b,2\na,3\n").expect(0);
+    let flags = "--prefix p: --allow-repeated-keys";
+    let done = import(flags, "sku,item\na,1\nsku,item\n b,2\na,3\n").expect(0);
     for warning in [
         "(line 3) that repeated the header",
         "(line 4) with spaces",

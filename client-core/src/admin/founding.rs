@@ -13,15 +13,32 @@ use tokio::time::sleep;
 #[doc(hidden)]
 pub use crate::net::views::is_awaited;
 
-/// Permits a founding through every seed until the future is dropped, and reports each reason for
-/// which a seed still waits. The client need not have a view. Returns only if a node rejects the
-/// client's certificate.
+/// Permits a founding through the first seed that answers, until the future is dropped, and reports
+/// each reason for which that seed still waits. The client need not have a view. Returns only if a
+/// node rejects the client's certificate.
+///
+/// It never turns to another seed, whose `peers` may found another cluster.
 #[doc(hidden)]
 pub async fn permit(client: &Client, report: impl Fn(&str)) -> Error {
     let seeds = client.shared().seeds.iter();
-    let asked = seeds.map(|seed| permit_through(client, seed, &report));
-    let refusal = asked.collect::<FuturesUnordered<_>>().next().await;
-    refusal.unwrap_or_else(|| Error::new(ErrorKind::InvalidInput, "the profile has no seeds"))
+    let reached = seeds.map(|seed| reach(client, seed));
+    let first = reached.collect::<FuturesUnordered<_>>().next().await;
+    match first {
+        Some(Ok(seed)) => permit_through(client, seed, &report).await,
+        Some(Err(refusal)) => refusal,
+        None => Error::new(ErrorKind::InvalidInput, "the profile has no seeds"),
+    }
+}
+
+/// Returns the seed once it accepts a connection.
+async fn reach<'a>(client: &Client, seed: &'a str) -> Result<&'a str, Error> {
+    loop {
+        match client.connect_to(seed).await.map_err(failed) {
+            Ok(_) => return Ok(seed),
+            Err(error) if error.kind() == ErrorKind::Unauthorized => return Err(error),
+            Err(_) => sleep(RETRY_DELAY).await,
+        }
+    }
 }
 
 async fn permit_through(client: &Client, seed: &str, report: &impl Fn(&str)) -> Error {

@@ -21,7 +21,7 @@ type Seen = HashMap<String, Option<Context>>;
 
 impl Contexts {
     /// Reads the contexts of the first `keys` keys in advance, so that these reads are not
-    /// measured.
+    /// measured. Keys are loaded in order, so it stops at a batch of absent ones.
     pub(super) async fn read(session: &Session, keys: u64) -> Result<Self, Failure> {
         if !super::has_siblings(session) {
             return Ok(Self::default());
@@ -32,12 +32,13 @@ impl Contexts {
             let end = keys.min(next + AT_ONCE);
             let names: Vec<_> = (next..end).map(Keys::name).collect();
             let asked: Vec<_> = names.iter().cloned().map(Bytes::from).collect();
+            let known = seen.len();
             for (name, entry) in names.into_iter().zip(session.bucket.multi_get(asked).await) {
                 if let Some(entry) = entry? {
                     seen.insert(name, Some(entry.context));
                 }
             }
-            next = end;
+            next = if seen.len() == known { keys } else { end };
         }
         Ok(Self {
             seen: Some(Arc::new(Mutex::new(seen))),

@@ -117,6 +117,12 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
             "--batch does not work with a siblings bucket, because a multi-put passes no contexts",
         ));
     }
+    if !args.no_load && args.keys > SIBLINGS_KEYS_MAX && has_siblings(&session) {
+        return Err(Failure::usage(format!(
+            "--keys must be at most {SIBLINGS_KEYS_MAX} for a siblings bucket, because each \
+             process keeps their contexts in memory"
+        )));
+    }
     if !IS_OPTIMISED && !common.json && args.worker.is_none() {
         output::warning(
             "this binary is not optimised, so these figures are far too low: \
@@ -126,6 +132,9 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     let values = Values::new(args.value_size, seed);
     if !args.no_load {
         load(&args, &values, &session, common).await?;
+    }
+    if has_siblings(&session) && !common.json {
+        output::note("reading the contexts of the stored keys");
     }
     let contexts = match args.processes {
         1 => Contexts::read(&session, args.keys).await?,
@@ -346,6 +355,7 @@ fn seconds_or_none(text: &str) -> Result<f64, String> {
 }
 
 const SECONDS_MAX: f64 = 24.0 * 60.0 * 60.0;
+const SIBLINGS_KEYS_MAX: u64 = 10_000_000;
 const LOAD_KEYS: usize = 1024;
 const LOAD_BYTES: usize = 4 << 20;
 /// Loading is not measured; it may wait for a busy cluster.

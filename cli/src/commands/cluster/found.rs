@@ -3,10 +3,11 @@
 use super::status::counted;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
-use crate::{connect, output, units};
+use crate::{clock, connect, output, units};
 use annulet::admin::{View, founding};
 use annulet::{Client, ConnectOptions, Error, ErrorKind};
 use clap::Args;
+use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -39,6 +40,7 @@ pub(super) async fn run(args: &FoundArgs, common: &Common) -> Result<Exit, Failu
             .advise("see the logs of the nodes, and run the command again"));
     };
     let view = view?;
+    refuse_outsiders(&options, &view).await?;
     let nodes = view.members.len();
     if common.json {
         output::json(&json!({ "cluster": view.cluster, "nodes": nodes }))?;
@@ -49,10 +51,10 @@ pub(super) async fn run(args: &FoundArgs, common: &Common) -> Result<Exit, Failu
     Ok(Exit::Done)
 }
 
-/// Returns the view of the cluster: at once if there is one, and otherwise once it serves.
+/// Returns the view of the cluster once it serves, and permits a founding unless it exists.
 async fn found(options: &ConnectOptions, reasons: &RefCell<Reasons>) -> Result<Arc<View>, Error> {
-    if let Some(client) = try_connect(options, reasons).await? {
-        return Ok(client.view());
+    if try_connect(options, reasons).await?.is_some() {
+        return serving(options, reasons).await;
     }
     let lazy = ConnectOptions {
         lazy: true,
@@ -68,17 +70,56 @@ async fn found(options: &ConnectOptions, reasons: &RefCell<Reasons>) -> Result<A
 /// Waits until a majority of the nodes is up.
 async fn serving(options: &ConnectOptions, reasons: &RefCell<Reasons>) -> Result<Arc<View>, Error> {
     loop {
-        sleep(POLL_EVERY).await;
-        let Some(client) = try_connect(options, reasons).await? else {
-            continue;
-        };
-        let members = client.members().await;
-        let up = members.iter().filter(|one| one.state == "up").count();
-        if 2 * up > members.len() {
-            return Ok(client.view());
+        if let Some(client) = try_connect(options, reasons).await? {
+            let members = client.members().await;
+            let up = members.iter().filter(|one| one.state == "up").count();
+            if 2 * up > members.len() {
+                return Ok(client.view());
+            }
+            let why = "the cluster exists, but most of its nodes are not up yet";
+            reasons.borrow_mut().add(why);
         }
-        let why = "the cluster exists, but most of its nodes are not up yet";
-        reasons.borrow_mut().add(why);
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Fails if a seed answers and is not in this cluster, because its clients would see other data.
+async fn refuse_outsiders(options: &ConnectOptions, view: &View) -> Result<(), Failure> {
+    let addresses: BTreeSet<_> = view.members.iter().map(|one| &one.address).collect();
+    let seeds = options.seeds.iter().flatten();
+    let mut suspects: Vec<_> = seeds.filter(|seed| !addresses.contains(seed)).collect();
+    let deadline = clock::now() + JOIN_TIME;
+    loop {
+        let asked = stream::iter(suspects)
+            .map(|seed| async move { is_outsider(options, seed, view).await.then_some(seed) });
+        let asked: Vec<_> = asked.buffered(SEEDS_AT_ONCE).collect().await;
+        suspects = asked.into_iter().flatten().collect();
+        let Some(first) = suspects.first() else {
+            return Ok(());
+        };
+        if clock::now() >= deadline {
+            let nodes = counted(view.members.len() as u64, "node");
+            let seeds = counted(suspects.len() as u64, "seed");
+            let why = format!("a cluster of {nodes} exists, but lacks {seeds}, such as {first}");
+            return Err(Failure::failed(why).advise(
+                "give all nodes the same `peers`, with every node's address; stop them, delete \
+                 their data directories if those hold nothing of value, and start again",
+            ));
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Whether the seed waits without data, or serves another cluster.
+async fn is_outsider(options: &ConnectOptions, seed: &str, view: &View) -> bool {
+    let alone = ConnectOptions {
+        seeds: Some(vec![seed.to_owned()]),
+        view_cache: None,
+        ..options.clone()
+    };
+    match alone.connect_eagerly().await {
+        Ok(client) => (client.view().members.iter()).all(|one| view.member(one.id).is_none()),
+        Err(error) => founding::is_awaited(&error),
     }
 }
 
@@ -99,7 +140,7 @@ async fn try_connect(
     }
 }
 
-/// The reasons to wait. Each is printed once, because the seeds give theirs in turn.
+/// The reasons to wait. Each is printed once, because they can alternate.
 struct Reasons {
     latest: String,
     printed: BTreeSet<String>,
@@ -124,4 +165,7 @@ impl Reasons {
 }
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
+/// How long a seed under another name than its advertised one may take to fetch the first view.
+const JOIN_TIME: Duration = Duration::from_secs(10);
+const SEEDS_AT_ONCE: usize = 64;
 const NOTES_MAX: usize = 1_000;

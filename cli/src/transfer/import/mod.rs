@@ -2,17 +2,21 @@
 //! database. One chunk is stored while the next is read, so memory holds at most three chunks.
 
 mod reach;
+mod repeats;
 mod rows;
 mod silent;
+mod source;
 mod store;
 mod summary;
 mod warnings;
 
 use self::reach::Reach;
-use self::rows::redis::{RedisArgs, RedisRows};
-use self::rows::{Broken, ExpiryFields, Fields, JsonLayout, Layout, Notation};
+use self::repeats::SeenRows;
+use self::rows::redis::RedisArgs;
+use self::rows::{Broken, ExpiryFields, Fields, JsonLayout, KeyFormat, Layout, Notation};
 use self::rows::{Row, Rows, Shape, dumps};
 use self::silent::Silent;
+use self::source::Source;
 use self::store::{Destination, Outcome};
 use self::summary::{Done, RowResult, RowStatus, Summary};
 use self::warnings::{SeenKeys, Warning, Warnings};
@@ -30,12 +34,9 @@ use annulet::{Mode, Ttl};
 use clap::Args;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
-use std::fs::{File, Metadata};
-use std::io::{Read, Seek};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::UNIX_EPOCH;
 use tokio::sync::mpsc;
 
 #[derive(Args, Debug)]
@@ -47,10 +48,13 @@ pub(crate) struct ImportArgs {
     /// `jsonl` also reads a JSON array
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// Column or field that holds the key. By default, the file must be in the format of `annulet
-    /// export`
+    /// Column, field or path such as `user.id` that holds the key. Repeat it to join several parts
+    /// with the bucket's separator. By default, the file must be in the format of `annulet export`
     #[arg(long, value_name = "COLUMN")]
-    key: Option<String>,
+    key: Vec<String>,
+    /// Keep the last of several different rows with one key, instead of refusing the file
+    #[arg(long, requires = "key")]
+    allow_repeated_keys: bool,
     /// Column or field that holds the value. By default, the value is the whole row as JSON
     #[arg(long, value_name = "COLUMN")]
     value: Option<String>,
@@ -106,7 +110,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let session = connect::session(common, &args.target).await?;
     session.client.mark_bulk();
     session.check_bucket().await?;
-    source.fit_to(&session)?;
+    let seen = source.fit_to(&session, &args)?;
     // Caught only now, so that Ctrl-C exits at once while no node answers.
     let mut signals = StopSignals::catch()?;
     let (state, done) = open_state(&args, &source, &session)?;
@@ -141,7 +145,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     // Not a blocking task: the runtime would wait for it, and a pipe can block forever.
     let reader = std::thread::spawn(move || {
         source.rows.skip(rows, last_path, last_line)?;
-        read_chunks(&mut source.rows, &sender);
+        read_chunks(&mut source.rows, seen, &sender);
         Ok(source.rows.finish())
     });
     let mut ended = import.all(chunks, &mut signals).await;
@@ -165,133 +169,11 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     import.end(ended, common.json)
 }
 
-/// The open input of an import.
-struct Source {
-    format: &'static str,
-    rows: Rows,
-    /// The bytes of a file or the keys of a Redis database, if their number is known.
-    length: Option<u64>,
-    /// The file's modification time, in milliseconds since the Unix epoch.
-    modified_ms: Option<u64>,
-}
-
-impl Source {
-    fn open(args: &ImportArgs) -> Result<Self, Failure> {
-        let path = args.path.as_path();
-        if args.is_url() {
-            let rows = RedisRows::open(&path.to_string_lossy(), &args.redis, &args.prefix)?;
-            if rows.has_field_ttls && !args.expiry.allow_no_expiry {
-                let why = "the database has hash fields with a TTL, which cannot be copied";
-                let advice = "pass --allow-no-expiry to let them expire only with their key";
-                return Err(Failure::usage(why).advise(advice));
-            }
-            return Ok(Self {
-                format: "redis",
-                length: rows.keys,
-                rows: Rows::Redis(Box::new(rows)),
-                modified_ms: None,
-            });
-        }
-        let format = format_of(args)?;
-        if format != Format::Csv && args.layout != Layout::default() {
-            return Err(Failure::usage(
-                "--delimiter, --header-line, --no-header, --columns, --escape, --keep-spaces, \
-                 --no-quoting and --quoted-newlines apply only to CSV",
-            ));
-        }
-        if format != Format::Jsonl && args.json_layout != JsonLayout::default() {
-            return Err(Failure::usage("--map and --base64 apply only to JSON"));
-        }
-        if args.is_standard_input() {
-            return Self::of_stream(std::io::stdin(), "standard input", format, args);
-        }
-        if format == Format::Folder {
-            if args.key.is_some() {
-                return Err(Failure::usage("--key applies only to the rows of a file").advise(
-                    "omit --key: each file in a directory is stored under its path, after --prefix",
-                ));
-            }
-            let rows = Rows::folder(path, &args.prefix)
-                .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
-            return Ok(Self {
-                format: format.name(),
-                rows,
-                length: None,
-                modified_ms: None,
-            });
-        }
-        Self::of_file(format, args)
-    }
-
-    fn of_file(format: Format, args: &ImportArgs) -> Result<Self, Failure> {
-        let path = args.path.as_path();
-        let name = path.to_string_lossy();
-        let unreadable = |error| Failure::unreadable(path, &error);
-        let mut file = File::open(path).map_err(unreadable)?;
-        let about = file.metadata().map_err(unreadable)?;
-        if about.is_dir() {
-            return Err(Failure::usage(format!("{} is a directory", path.display()))
-                .advise("specify a file, or use --format folder"));
-        }
-        // A file is checked before its first row is stored. A pipe can be read only once.
-        if about.is_file() && !args.resume.as_ref().is_some_and(|state| state.exists()) {
-            let whole =
-                Self::of_stream(file.try_clone().map_err(unreadable)?, &name, format, args)?;
-            if let Some(why) = whole.rows.find_refusal() {
-                return Err(Failure::usage(format!("{name}: {why}")));
-            }
-            file.rewind().map_err(unreadable)?;
-        }
-        Ok(Self {
-            length: Some(about.len()),
-            modified_ms: modified_ms(&about),
-            ..Self::of_stream(file, &name, format, args)?
-        })
-    }
-
-    /// Checks that the gateway can serve the bucket, and passes on the cluster's size limit.
-    fn fit_to(&mut self, session: &Session) -> Result<(), Failure> {
-        let Rows::Redis(rows) = &mut self.rows else {
-            return Ok(());
-        };
-        let view = session.client.view();
-        let name = &session.bucket_name;
-        rows.value_bytes_max = view.value_bytes_max as usize;
-        if view
-            .bucket_named(name)
-            .is_some_and(|bucket| bucket.mode == Mode::Siblings)
-        {
-            let why = format!("bucket {name} has mode siblings, which Redis clients cannot use");
-            return Err(Failure::usage(why).advise("import into a strong or lww bucket"));
-        }
-        Ok(())
-    }
-
-    fn of_stream(
-        input: impl Read + Send + 'static,
-        name: &str,
-        format: Format,
-        args: &ImportArgs,
-    ) -> Result<Self, Failure> {
-        let rows = match format {
-            Format::Csv => Rows::csv(input, args.shape()),
-            Format::Jsonl => Rows::jsonl(input, args.shape()),
-            Format::Folder => Err("--format folder requires a directory".to_owned()),
-        };
-        Ok(Self {
-            format: format.name(),
-            rows: rows.map_err(|why| Failure::usage(format!("{name}: {why}")))?,
-            length: None,
-            modified_ms: None,
-        })
-    }
-}
-
 impl ImportArgs {
     /// Refuses flags that do not apply to the source.
     fn check(&self) -> Result<(), Failure> {
         let names_fields = self.value.is_some() || self.has_expiry_fields();
-        if names_fields && self.key.is_none() && !self.json_layout.map {
+        if names_fields && !self.has_key() && !self.json_layout.map {
             let why = "--value, --expires-at and --ttl-field require --key or --map";
             return Err(Failure::usage(why));
         }
@@ -301,7 +183,7 @@ impl ImportArgs {
         }
         if self.is_url() {
             let has_file_flags = self.format.is_some()
-                || self.key.is_some()
+                || self.has_key()
                 || self.resume.is_some()
                 || self.layout != Layout::default()
                 || self.json_layout != JsonLayout::default();
@@ -320,6 +202,10 @@ impl ImportArgs {
             Some(state) => state::refuse_overlap(state, &self.path),
             None => Ok(()),
         }
+    }
+
+    fn has_key(&self) -> bool {
+        !self.key.is_empty()
     }
 
     fn has_expiry_fields(&self) -> bool {
@@ -364,52 +250,25 @@ impl ImportArgs {
     }
 
     fn shape(&self) -> Shape {
-        let value = self.value.clone();
+        let (key, value) = (self.key.clone(), self.value.clone());
         Shape {
-            fields: match self.key.clone() {
-                Some(key) => Fields::Named { key, value },
-                None => Fields::Exported,
+            fields: if self.has_key() {
+                Fields::Named { key, value }
+            } else {
+                Fields::Exported
             },
             map_value: self.value.clone().filter(|_| self.json_layout.map),
             expiry: self.expiry.clone(),
             has_ttl: self.ttl.is_some(),
             is_tsv: self.is_tsv(),
-            prefix: self.prefix.clone(),
+            key_format: KeyFormat {
+                prefix: self.prefix.clone(),
+                separator: None,
+            },
             layout: self.layout.clone(),
             json: self.json_layout,
         }
     }
-}
-
-fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
-    let path = args.path.as_path();
-    let ends_in = |name: &str| args.has_extension(name);
-    match args.format {
-        Some(format) => Ok(format),
-        None if args.is_standard_input() => Ok(Format::Jsonl),
-        None if path.is_dir() => Ok(Format::Folder),
-        None if args.is_tsv() => Ok(Format::Csv),
-        None if ends_in("json") => Ok(Format::Jsonl),
-        None if ["xlsx", "xls", "ods"].into_iter().any(ends_in) => {
-            let why = format!("{} is a spreadsheet workbook", path.display());
-            Err(Failure::usage(why).advise("save the sheet as CSV, and import that file"))
-        }
-        None => Format::of_name(path).ok_or_else(|| {
-            if let Some(why) = dumps::why_file_is_unreadable(path) {
-                return Failure::usage(format!("{}: {why}", path.display()));
-            }
-            Failure::usage(format!(
-                "{} does not end in .csv, .tsv, .json or .jsonl",
-                path.display()
-            ))
-            .advise("specify --format csv or --format jsonl")
-        }),
-    }
-}
-
-fn modified_ms(about: &Metadata) -> Option<u64> {
-    let modified = about.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    u64::try_from(modified.as_millis()).ok()
 }
 
 /// Opens the `--resume` state file, if one is given, and loads its checkpoint.
@@ -425,7 +284,10 @@ fn open_state(
     let mut add = |name: &str, value: Value| of.insert(name.to_owned(), value);
     add("length", source.length.into());
     add("modified_ms", source.modified_ms.into());
-    add("key", args.key.as_deref().into());
+    add("key", args.key.first().cloned().into());
+    if let [_, _, ..] = args.key[..] {
+        add("key_parts", args.key.as_slice().into());
+    }
     add("value", args.value.as_deref().into());
     add("prefix", args.prefix.as_str().into());
     // Only if given, so that state files of releases without these flags still match.
@@ -471,7 +333,7 @@ struct Chunk {
     warnings: Warnings,
 }
 
-fn read_chunks(rows: &mut Rows, sender: &mpsc::Sender<Chunk>) {
+fn read_chunks(rows: &mut Rows, mut seen: Option<SeenRows>, sender: &mpsc::Sender<Chunk>) {
     loop {
         let mut chunk = Chunk::default();
         let mut ended = false;
@@ -491,6 +353,10 @@ fn read_chunks(rows: &mut Rows, sender: &mpsc::Sender<Chunk>) {
             }
         }
         chunk.warnings = rows.take_warnings();
+        let mut valid = chunk.items.iter().flatten();
+        if let Some(why) = valid.find_map(|row| seen.as_mut()?.refusal(row)) {
+            chunk.warnings.refuse(why);
+        }
         // Sending fails if the import has stopped early.
         if sender.blocking_send(chunk).is_err() || ended {
             return;
@@ -621,7 +487,7 @@ impl Import {
         let view = self.session.client.view();
         let bucket = view.bucket_named(&self.session.bucket_name);
         let has_siblings = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
-        let has_key_column = self.args.key.is_some();
+        let has_key_column = self.args.has_key();
         let repeated = match (has_siblings, has_key_column) {
             (false, _) => Warning::ReplacedValue,
             (true, true) => Warning::AddedSibling,

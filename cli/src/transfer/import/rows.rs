@@ -3,6 +3,7 @@
 pub(super) mod dumps;
 mod expiry;
 mod folder;
+mod key;
 mod lines;
 pub(super) mod redis;
 mod source;
@@ -10,10 +11,12 @@ mod table;
 
 pub(super) use self::expiry::{ExpiryFields, Notation};
 use self::folder::FolderRows;
+pub(super) use self::key::KeyFormat;
 use self::lines::JsonRows;
 use self::redis::{Losses, RedisRows};
 use self::source::Source;
 use self::table::CsvRows;
+use super::repeats::SeenRows;
 use super::warnings::Warnings;
 use crate::failure::Failure;
 use crate::output;
@@ -39,8 +42,7 @@ pub(super) struct Shape {
     pub(super) has_ttl: bool,
     /// Whether the file's extension implies tabs.
     pub(super) is_tsv: bool,
-    /// The prefix to add to every key.
-    pub(super) prefix: String,
+    pub(super) key_format: KeyFormat,
     pub(super) layout: Layout,
     pub(super) json: JsonLayout,
 }
@@ -117,7 +119,8 @@ pub(super) enum Fields {
     Exported,
     /// Fields named by the user.
     Named {
-        key: String,
+        /// The parts of the key.
+        key: Vec<String>,
         /// `None`: the value is the whole row as JSON.
         value: Option<String>,
     },
@@ -132,7 +135,7 @@ pub(super) struct Row {
 }
 
 /// The expiry that a row specifies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Lifetime {
     /// The row specifies none.
     Unspecified,
@@ -277,8 +280,17 @@ impl Rows {
         }
     }
 
+    /// Sets the character that joins the parts of a key.
+    pub(super) fn set_separator(&mut self, separator: Option<u8>) {
+        match self {
+            Self::Csv(rows) => rows.key_format.separator = separator,
+            Self::Jsonl(rows) => rows.shape.key_format.separator = separator,
+            Self::Folder(_) | Self::Redis(_) => {}
+        }
+    }
+
     /// Reads the rows only to find a reason to refuse them.
-    pub(super) fn find_refusal(mut self) -> Option<String> {
+    pub(super) fn find_refusal(mut self, mut seen: Option<SeenRows>) -> Option<String> {
         let mut is_over = match &self {
             Self::Csv(rows) => rows.is_export(),
             Self::Jsonl(rows) => rows.is_export(),
@@ -287,6 +299,11 @@ impl Rows {
         while !is_over {
             let next = self.next();
             if let Some(why) = self.take_warnings().refusal {
+                return Some(why);
+            }
+            if let (Some(seen), Some(Ok(row))) = (&mut seen, &next)
+                && let Some(why) = seen.refusal(row)
+            {
                 return Some(why);
             }
             is_over = next.is_none_or(|row| row.is_err_and(|broken| broken.is_last));

@@ -96,7 +96,8 @@ impl Warning {
         match self {
             Self::MergedRows => format!(
                 "a quoted field spans lines that could be separate rows in {rows}; if the quotes \
-                 are ordinary text, import again with --no-quoting"
+                 are ordinary text, import again with --no-quoting, and if such fields are \
+                 intended, pass --quoted-newlines"
             ),
             Self::RepeatedHeader => format!("skipped {rows} that repeated the header"),
             Self::ResemblesHeader => format!(
@@ -186,8 +187,8 @@ impl SeenKeys {
 }
 
 const PLACES_SHOWN: usize = 10;
-/// Their hashes take 36 MiB.
-const KEYS_MAX: usize = if cfg!(test) { 100 } else { 3_000_000 };
+/// Their hashes take 36 MiB, and 68 MiB with those of their rows.
+pub(super) const KEYS_MAX: usize = if cfg!(test) { 100 } else { 3_000_000 };
 
 #[cfg(test)]
 mod tests {

@@ -89,6 +89,34 @@ fn founding_has_no_effect_on_a_cluster_even_with_a_node_down() {
 }
 
 #[test]
+fn founding_waits_while_most_nodes_of_a_cluster_are_down() {
+    let (mut servers, _) = Servers::with_value();
+    servers.kill(&[0, 1]);
+    let waited = servers.run(&["cluster", "found", "--timeout=3"]).expect(3);
+    assert!(
+        waited.stderr.contains("no cluster is serving"),
+        "{waited:?}"
+    );
+}
+
+#[test]
+fn seeds_that_list_only_themselves_found_one_cluster_and_fail_the_command() {
+    let mut servers = Servers::new(3);
+    for server in ALL {
+        let mut command = servers.command(server);
+        command.args(["--peers", &servers.addresses[server]]);
+        servers.running[server] = Some(Running::start(command));
+        servers.await_log(server, UNPERMITTED);
+    }
+    for _ in 0..2 {
+        let failed = servers.run(&["cluster", "found"]).expect(3);
+        assert!(failed.stderr.contains("lacks 2 seeds"), "{failed:?}");
+        let founders = ALL.map(|server| servers.log(server).contains(FOUNDS));
+        assert_eq!(founders.iter().filter(|has| **has).count(), 1);
+    }
+}
+
+#[test]
 fn init_sets_the_value_limit_and_a_node_logs_settings_that_differ_from_the_clusters() {
     let mut servers = Servers::new(0);
     servers.init(1, &["--value-bytes-max=64MiB"]);

@@ -327,8 +327,10 @@ pub(crate) fn why_file_is_unreadable(path: &Path) -> Option<&'static str> {
     why_unreadable(&sample)
 }
 
-pub(crate) const CONVERT_DYNAMODB: &str = "remove the attribute types with `jq -c '(.Item // \
-    .Items[]) | map_values(.[])' FILE | annulet import - --key NAME`";
+pub(crate) const CONVERT_DYNAMODB: &str = "remove the attribute types with `jq -c 'def plain: if \
+    .NULL then null elif .M then .M | map_values(plain) elif .L then .L | map(plain) else .[] end; \
+    (.Item // .Items[]) | map_values(plain)' FILE >rows.jsonl`, and import that with a --key for \
+    the partition key and one for any sort key";
 /// Starts the first page's content in a bbolt database.
 const BOLT_MAGIC: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
 /// Go writes a gzip header without a name, a time or an operating system, as do some libraries.

@@ -38,7 +38,7 @@ impl ExpiryFields {
     pub(super) fn select<'a>(
         &self,
         names: impl Iterator<Item = &'a str> + Clone,
-        used: [Option<usize>; 2],
+        used: &[usize],
     ) -> Result<Selection, String> {
         let find = |name: &Option<String>| match name {
             Some(name) => find_name(names.clone(), name),
@@ -46,10 +46,10 @@ impl ExpiryFields {
         };
         let expires_at = find(&self.expires_at)?;
         let ttl_field = find(&self.ttl_field)?;
-        let is_used = |at| used.contains(&at) || at == expires_at || at == ttl_field;
-        let unused = names.enumerate().filter(|(at, name)| {
-            !self.allow_no_expiry && !is_used(Some(*at)) && suggests_expiry(name)
-        });
+        let is_used = |at| used.contains(&at) || [expires_at, ttl_field].contains(&Some(at));
+        let unused = names
+            .enumerate()
+            .filter(|(at, name)| !self.allow_no_expiry && !is_used(*at) && suggests_expiry(name));
         Ok(Selection {
             expires_at,
             ttl_field,

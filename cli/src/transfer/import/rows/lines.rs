@@ -24,7 +24,7 @@ pub(in crate::transfer::import) struct JsonRows {
     text: Text,
     /// `None`: each line is a row.
     values: Option<Values>,
-    shape: Shape,
+    pub(super) shape: Shape,
     line: u64,
     pub(super) bytes_read: Arc<AtomicU64>,
     pub(super) note: Option<String>,
@@ -179,7 +179,7 @@ impl JsonRows {
         };
         let value = self.decode(text, found.value.clone(), found.is_marked(), &position)?;
         Ok(Row {
-            key: prefixed(&self.shape.prefix, found.key.as_bytes()),
+            key: self.shape.key_format.join(&found.key)?,
             value,
             lifetime: self.lifetime(&found, &position)?,
             position,
@@ -191,7 +191,7 @@ impl JsonRows {
         let why = match record::read_json(text) {
             Ok(mut record) => {
                 record.value = self.decode(text, record.value, false, &position)?;
-                return Ok(record.into_row(position, &self.shape.prefix));
+                return Ok(record.into_row(position, &self.shape.key_format.prefix));
             }
             Err(why) => why,
         };
@@ -200,7 +200,7 @@ impl JsonRows {
         let (key, value) = self.dump.decode(entry, &position, &mut self.warnings)?;
         Ok(Row {
             position,
-            key: prefixed(&self.shape.prefix, &key),
+            key: prefixed(&self.shape.key_format.prefix, &key),
             value,
             lifetime: Lifetime::Unspecified,
         })
@@ -215,7 +215,7 @@ impl JsonRows {
         let given = || self.shape.expiry.names().cloned().collect();
         let unseen = self.unseen.get_or_insert_with(given);
         unseen.retain(|name| find_name(names(), name) == Ok(None));
-        let selection = self.shape.expiry.select(names(), found.used);
+        let selection = self.shape.expiry.select(names(), &found.used);
         let selection = selection.map_err(|why| format!("two fields are {why}"))?;
         let field = |at: usize| {
             let (name, json) = found
@@ -268,20 +268,21 @@ impl JsonRows {
 
 /// The key and the value of a row, and the fields that may say more about it.
 struct Found<'a> {
-    key: String,
+    key: Vec<String>,
     value: Bytes,
     fields: Vec<(String, &'a RawValue)>,
-    /// The indexes of the key and the value in `fields`.
-    used: [Option<usize>; 2],
+    /// The index of the value in `fields`.
+    value_at: Option<usize>,
+    /// The indexes of the key's parts and the value.
+    used: Vec<usize>,
 }
 
 impl Found<'_> {
     /// Whether the value is one field, and another says `"base64": true`, as in Workers KV.
     fn is_marked(&self) -> bool {
-        let [_, value] = self.used;
         let is_mark = |(name, json): &(String, &RawValue)| name == "base64" && json.get() == "true";
         let mark = self.fields.iter().position(is_mark);
-        value.is_some() && mark.is_some() && mark != value
+        self.value_at.is_some() && mark.is_some() && mark != self.value_at
     }
 }
 
@@ -321,9 +322,10 @@ fn map_entry<'a>(text: &'a [u8], value: Option<&str>) -> Result<Found<'a>, Strin
     let at = value.map(|name| field(&fields, name)).transpose()?;
     Ok(Found {
         value: value_of(&key, at.map_or(json, |at| fields[at].1).get())?,
-        key,
+        key: vec![key],
         fields,
-        used: [None, at],
+        value_at: at,
+        used: at.as_slice().to_vec(),
     })
 }
 
@@ -335,32 +337,75 @@ fn value_of(name: &str, json: &str) -> Result<Bytes, String> {
     Ok(Bytes::copy_from_slice(json.as_bytes()))
 }
 
-/// Extracts the key and the value from the named fields. Numbers are kept as text, because parsing
-/// could round long ones and merge two keys.
-fn named<'a>(text: &'a [u8], key: &str, value: Option<&str>) -> Result<Found<'a>, String> {
+/// Extracts the key and the value from the named fields.
+fn named<'a>(text: &'a [u8], key: &[String], value: Option<&str>) -> Result<Found<'a>, String> {
     let Members(fields) = serde_json::from_slice(text)
         .map_err(|error| format!("not a JSON object: {}", record::json_error(&error)))?;
-    let key_at = field(&fields, key)?;
-    let found = match fields[key_at].1.get() {
-        string if string.starts_with('"') => unquoted(key, string)?,
-        number if number.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => number.to_owned(),
-        _ => return Err(format!("field {key} is not a string or a number")),
-    };
-    if found.is_empty() {
-        return Err(format!("field {key} is empty"));
+    let (mut parts, mut used) = (Vec::new(), Vec::new());
+    for name in key {
+        let json = if let Some(json) = nested(&fields, name) {
+            json
+        } else {
+            let at = field(&fields, name)?;
+            used.push(at);
+            fields[at].1
+        };
+        parts.push(key_part(name, json)?);
     }
     let value_at = value.map(|name| field(&fields, name)).transpose()?;
     let value = match value.zip(value_at) {
         Some((name, at)) => value_of(name, fields[at].1.get())?,
         None => Bytes::copy_from_slice(text),
     };
+    used.extend(value_at);
     Ok(Found {
-        key: found,
+        key: parts,
         value,
         fields,
-        used: [Some(key_at), value_at],
+        value_at,
+        used,
     })
 }
+
+/// Numbers are kept as text, because parsing could round long ones and merge two keys.
+fn key_part(name: &str, mut json: &RawValue) -> Result<String, String> {
+    // A date can wrap a number.
+    for _ in 0..2 {
+        let object = Some(json.get()).filter(|text| text.starts_with('{'));
+        let Some(Ok(Members(inner))) = object.map(serde_json::from_str) else {
+            break;
+        };
+        match &inner[..] {
+            [(kind, wrapped)] if MONGODB_SCALARS.contains(&kind.as_str()) => json = wrapped,
+            _ => break,
+        }
+    }
+    let part = match json.get() {
+        string if string.starts_with('"') => unquoted(name, string)?,
+        number if number.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => number.to_owned(),
+        object if object.starts_with('{') => {
+            return Err(format!(
+                "field {name} is not a string or a number; name each part as in --key {name}.FIELD"
+            ));
+        }
+        _ => return Err(format!("field {name} is not a string or a number")),
+    };
+    if part.is_empty() {
+        return Err(format!("field {name} is empty"));
+    }
+    Ok(part)
+}
+
+/// The types of MongoDB's Extended JSON that wrap one string or number.
+const MONGODB_SCALARS: [&str; 7] = [
+    "$oid",
+    "$uuid",
+    "$date",
+    "$numberInt",
+    "$numberLong",
+    "$numberDouble",
+    "$numberDecimal",
+];
 
 /// The index of a field that the row must have.
 fn field(fields: &[(String, &RawValue)], name: &str) -> Result<usize, String> {

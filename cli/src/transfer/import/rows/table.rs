@@ -9,7 +9,7 @@ use self::dialect::Dialect;
 use self::records::{Padding, Record, Records};
 use super::expiry::{Field, Notation, Selection};
 use super::source::{self, Source, Text};
-use super::{Broken, Fields, Layout, Row, Shape, prefixed};
+use super::{Broken, Fields, KeyFormat, Layout, Row, Shape};
 use crate::output;
 use crate::transfer::import::warnings::{Warning, Warnings};
 use crate::transfer::{counted, record};
@@ -26,7 +26,7 @@ pub(in crate::transfer::import) struct CsvRows {
     layout: Layout,
     delimiter: u8,
     pub(super) warnings: Warnings,
-    prefix: String,
+    pub(super) key_format: KeyFormat,
     record: Record,
     /// Whether `record` is a row that was read early, to count the columns.
     is_pending: bool,
@@ -91,7 +91,7 @@ impl CsvRows {
             columns,
             delimiter: dialect.delimiter,
             warnings,
-            prefix: shape.prefix,
+            key_format: shape.key_format,
             note: note(&dialect, &header, &shape.layout),
             layout: shape.layout,
             is_pending: first.filled() > 0,
@@ -203,11 +203,11 @@ impl CsvRows {
 
     /// Whether the value has spaces that may be layout. Only a header could show that they are.
     fn is_padded(&self) -> bool {
-        let Roles::Named { key, value } = self.columns.roles else {
+        let Roles::Named { key, value } = &self.columns.roles else {
             return false;
         };
         let is_padded = |(at, field): (usize, &[u8])| {
-            let is_stored = value.map_or(at != key, |value| at == value);
+            let is_stored = value.map_or(!key.contains(&at), |value| at == value);
             let is_suspect = !self.layout.has_header() || self.starts_with_padded_quote(field);
             is_stored && is_suspect && field.trim_ascii() != field
         };
@@ -270,16 +270,17 @@ impl CsvRows {
         })?;
         let position = self.record.position();
         let field = |at: usize| self.record.field(at);
-        let (key, value) = match self.columns.roles {
+        let (key, value) = match &self.columns.roles {
             Roles::Exported(indexes) => {
                 let fields = indexes.map(|index| index.map(field).unwrap_or_default());
-                return Ok(record::read_csv(fields)?.into_row(position, &self.prefix));
+                return Ok(record::read_csv(fields)?.into_row(position, &self.key_format.prefix));
             }
-            Roles::Named { key, value } => (key, value),
+            Roles::Named { key, value } => (key, *value),
         };
-        if field(key).is_empty() {
-            return Err(format!("column {} is empty", self.name(key)));
+        if let Some(empty) = key.iter().find(|at| field(**at).is_empty()) {
+            return Err(format!("column {} is empty", self.name(*empty)));
         }
+        let parts: Vec<_> = key.iter().copied().map(field).collect();
         let value = match value {
             Some(at) => Bytes::copy_from_slice(field(at)),
             None => self.whole_row()?,
@@ -292,7 +293,7 @@ impl CsvRows {
         };
         let lifetime = (self.expiry).lifetime(cell, &self.notation, &position, &mut self.warnings);
         Ok(Row {
-            key: prefixed(&self.prefix, field(key)),
+            key: self.key_format.join(&parts)?,
             value,
             lifetime: lifetime?,
             position,
@@ -360,7 +361,7 @@ fn note(dialect: &Dialect, header: &Record, layout: &Layout) -> Option<String> {
 fn names_padding(fields: &Fields) -> bool {
     match fields {
         Fields::Exported => false,
-        Fields::Named { key, value } => value.iter().chain([key]).any(|name| name != name.trim()),
+        Fields::Named { key, value } => value.iter().chain(key).any(|name| name != name.trim()),
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 
 pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
     let fields = Fields::Named {
-        key: key.into(),
+        key: vec![key.into()],
         value: value.map(str::to_owned),
     };
     Shape {
@@ -283,7 +283,10 @@ pub(super) fn exported(prefix: &str) -> Shape {
         expiry: ExpiryFields::default(),
         has_ttl: false,
         is_tsv: false,
-        prefix: prefix.to_owned(),
+        key_format: KeyFormat {
+            prefix: prefix.to_owned(),
+            separator: None,
+        },
         layout: Layout::default(),
         json: JsonLayout::default(),
     }

@@ -18,12 +18,11 @@ pub(super) struct Columns {
     pub(super) has_longer_rows: bool,
 }
 
-#[derive(Clone, Copy)]
 pub(super) enum Roles {
     /// The columns of [`FIELDS`], some of which may be missing.
     Exported([Option<usize>; FIELDS.len()]),
     Named {
-        key: usize,
+        key: Vec<usize>,
         /// `None`: the value is the whole row as JSON.
         value: Option<usize>,
     },
@@ -53,11 +52,11 @@ impl Columns {
         for name in fields.names() {
             column(&self.names, name)?;
         }
-        let used = match self.roles {
-            Roles::Exported([.., expires_at_ms]) => [expires_at_ms, None],
-            Roles::Named { key, value } => [Some(key), value],
+        let used = match &self.roles {
+            Roles::Exported([.., expires_at_ms]) => expires_at_ms.as_slice().to_vec(),
+            Roles::Named { key, value } => [key, value.as_slice()].concat(),
         };
-        fields.select(self.names.iter().map(String::as_str), used)
+        fields.select(self.names.iter().map(String::as_str), &used)
     }
 
     /// Fails if storing the row would lose or misplace one of its fields.
@@ -100,9 +99,10 @@ fn names(header: &Record, trim: bool) -> Result<Vec<String>, String> {
     Ok(names.into_iter().map(str::to_owned).collect())
 }
 
-fn named(names: &[String], key: &str, value: Option<&str>) -> Result<Roles, String> {
+fn named(names: &[String], key: &[String], value: Option<&str>) -> Result<Roles, String> {
     let all = || names.iter().map(String::as_str);
-    let key = column(names, key)?;
+    let key = key.iter().map(|name| column(names, name));
+    let key = key.collect::<Result<_, _>>()?;
     let value = value.map(|name| column(names, name)).transpose()?;
     // In JSON, one of two fields with the same name would be lost.
     let mut seen = HashSet::new();

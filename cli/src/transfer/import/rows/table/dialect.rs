@@ -237,7 +237,7 @@ impl Table {
         let is_exact = |name: &String| header.fields().any(|field| field == name.as_bytes());
         let is_exact = match fields {
             Fields::Exported => true,
-            Fields::Named { key, value } => is_exact(key) && value.iter().all(is_exact),
+            Fields::Named { key, value } => key.iter().chain(value).all(is_exact),
         };
         Some(Candidate {
             table: self,
