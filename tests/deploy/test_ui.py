@@ -425,7 +425,11 @@ def test_workers_show_their_backlog_and_last_error(current, page, expect, tmp_pa
             cells = page.locator("#workers tr", has_text=re.compile("^hints")).locator("td")
             expect(cells.nth(3)).to_have_text(re.compile("^[1-9] records$"))
             expect(cells.nth(4)).to_contain_text("a request to node")
-            screenshot(page, "workers")
+            expect(cells.first).to_contain_text("Delivers writes")
+            expect(page.locator("#workers .muted:empty")).to_have_count(0)
+            screenshots(page, "workers")
+            page.set_viewport_size(NARROW)
+            assert cells.first.bounding_box()["height"] < 130
 
 
 def test_load_names_the_busy_bucket_and_its_certificate(current, page, expect, tmp_path):
@@ -439,11 +443,21 @@ def test_load_names_the_busy_bucket_and_its_certificate(current, page, expect, t
             expect(page.locator("#load-state")).to_contain_text("No requests on 2 of 3 nodes")
             again = page.get_by_role("button", name="Sample again")
             again.click()
+            key = "session:0123456789abcdefghijklmnop"
             while again.is_disabled():
-                cluster.cli("put", "k", "v", "--bucket", "crawler")
+                cluster.cli("put", key, "v", "--bucket", "crawler")
             expect(page.locator("#load-buckets td").first).to_have_text("crawler")
             expect(page.locator("#load-certificates td").first).to_have_text("admin")
-            screenshot(page, "load")
+            screenshots(page, "load")
+            page.get_by_role("button", name="session:01234567...mnop").click()
+            expect(page.locator("#value dd").first).to_have_text(key)
+            assert "session" not in page.url
+
+            # The nodes still take the sample of the page before.
+            with page.expect_request("**/api/load?*"):
+                visit(page, "Load")
+            page.reload()
+            expect(page.locator("#load-state")).to_contain_text("on 2 of 3 nodes")
 
 
 def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, tmp_path):
@@ -563,6 +577,11 @@ def test_a_group_is_browsed_in_either_order(cluster, page, expect):
         expect(keys).to_have_text(["a/2", "a/1"])
         expect(page.locator("#key-order")).to_have_text("in reverse key order")
         screenshots(page, "group")
+        page.get_by_label("Start after").fill("b/1")
+        search.press("Enter")
+        for step in (lambda: None, page.reload):
+            step()
+            expect(page.locator("#key-list")).to_contain_text("Start after needs a whole key")
         search.fill("")
         search.press("Enter")
         expect(keys).to_have_count(4)
@@ -677,6 +696,56 @@ def test_a_narrow_screen_scrolls_to_what_was_chosen(cluster, page, expect):
         page.screenshot(path=ROOT / "target/dashboard/tapped.png")
         page.reload()
         expect(page.locator("#value pre")).to_be_in_viewport(ratio=1)
+
+
+def test_long_names_keys_and_ttls_can_be_read_at_both_widths(cluster, page, expect):
+    name, group = "checkout-sessions-of-europe", "tenant:0123456789abcdef:user:0123456789abcdef/"
+    cluster.cli("bucket", "create", name, "--mode", "lww", "--ttl", "1501m")
+    cluster.cli("put", group + "first", "v", "--bucket", name)
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Buckets")
+        expect(bucket_cells(page, name, "TTL")).to_have_text("1 d 1 h 1 min")
+        named = page.get_by_role("link", name=name)
+        assert named.bounding_box()["height"] < 30
+        screenshots(page, "long-names")
+        page.set_viewport_size(NARROW)
+        page.get_by_role("button", name="Hit ratio").scroll_into_view_if_needed()
+        expect(named).to_be_in_viewport(ratio=1)
+        named.click()
+        key = page.locator("#key-list button")
+        expect(key).to_have_text(group + "first")
+        assert key.evaluate("key => key.scrollWidth <= key.clientWidth")
+        screenshot(page, "long-keys-narrow")
+
+
+def test_the_key_list_is_one_stop_with_arrow_keys(cluster, page, expect):
+    cluster.build.run("mput", *(f"k{number}=v" for number in range(5)), profile=cluster.profile)
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Keys")
+        keys = page.locator("#key-list button")
+        expect(keys).to_have_count(5)
+        page.get_by_role("button", name="Open exact key").focus()
+        for pressed, at in [("Tab", 0), ("ArrowUp", 0), ("ArrowDown", 1), ("End", 4), ("Home", 0)]:
+            page.keyboard.press(pressed)
+            expect(keys.nth(at)).to_be_focused()
+        page.keyboard.press("Tab")
+        expect(page.locator("#key-previous")).to_be_focused()
+
+
+def test_keys_return_with_their_nodes(cluster, page, expect):
+    cluster.cli("put", "k", "v", "--level", "all")
+    with dashboard(cluster) as (_, link):
+        page.goto(link)
+        visit(page, "Keys")
+        page.locator("#key-list button").click()
+        cluster.kill(*NODES)
+        page.reload()
+        expect(page.locator("#page-keys .error")).to_have_count(2)
+        cluster.start(*NODES)
+        expect(page.locator("#key-list button")).to_have_text("k")
+        expect(page.locator("#value pre")).to_have_text("v")
 
 
 def test_a_page_without_data_names_the_cause(cluster, page, expect):

@@ -5,8 +5,8 @@ mod load;
 
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
-use crate::{connect, output, units};
-use annulet::admin::{KeyUsage, Member, View};
+use crate::{clock, connect, output, units};
+use annulet::admin::{KeyUsage, Member, NodeId, TopKeys, View};
 use annulet::{Client, Error, ErrorKind};
 use annulet_protocol::top::KEYS_MAX;
 use clap::Args;
@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// The most nodes that take their samples at a time.
 pub(crate) const CONCURRENT_MAX: usize = 128;
+/// How long to wait for a node to finish another sample.
+const BUSY_WAIT: Duration = Duration::from_secs(6);
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// A longer key is shortened, because it may be a secret.
 const SHOWN_CHARS_MAX: usize = 24;
 /// How much of its start and its end remains.
@@ -78,7 +81,7 @@ pub(crate) async fn sample<'a>(
     limit: u8,
 ) -> Result<Sample<'a>, Error> {
     let samples = stream::iter(0..nodes.len())
-        .map(|at| async move { (at, client.top_keys(nodes[at].id, duration).await) });
+        .map(|at| async move { (at, sample_node(client, nodes[at].id, duration).await) });
     let mut buckets = load::Totals::default();
     let mut certificates = load::Totals::default();
     let mut samples = samples.buffer_unordered(CONCURRENT_MAX);
@@ -120,6 +123,30 @@ pub(crate) async fn sample<'a>(
         are_groups_sampled,
         errors,
     })
+}
+
+/// A node takes one sample at a time, and finishes it even if the caller has left.
+async fn sample_node(client: &Client, node: NodeId, duration: Duration) -> Result<TopKeys, Error> {
+    let deadline = clock::now() + BUSY_WAIT;
+    loop {
+        match client.top_keys(node, duration).await {
+            Err(error) if error.kind() == ErrorKind::Overloaded && clock::now() < deadline => {
+                tokio::time::sleep(BUSY_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+impl Sample<'_> {
+    /// The hottest keys as JSON, each also with its `short_key`.
+    pub(crate) fn hottest_json(&self, view: &View, duration: Duration) -> Vec<Value> {
+        let mut keys = to_json(view, &self.hottest, duration.as_secs_f64());
+        for (json, (usage, _)) in keys.iter_mut().zip(&self.hottest) {
+            json["short_key"] = shortened(&usage.key).into();
+        }
+        keys
+    }
 }
 
 async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failure> {
@@ -282,9 +309,17 @@ fn print(title: &str, view: &View, keys: &Ranking<'_>, args: &TopArgs) -> Result
 }
 
 fn shown_key(key: &[u8], args: &TopArgs) -> String {
+    if args.full_keys {
+        output::readable(key)
+    } else {
+        shortened(key)
+    }
+}
+
+fn shortened(key: &[u8]) -> String {
     let shown = output::readable(key);
     let count = shown.chars().count();
-    if args.full_keys || count <= SHOWN_CHARS_MAX || str::from_utf8(key).is_err() {
+    if count <= SHOWN_CHARS_MAX || str::from_utf8(key).is_err() {
         return shown;
     }
     let start: String = shown.chars().take(KEPT_CHARS.0).collect();

@@ -96,6 +96,7 @@ impl Dashboard {
         let failure = failure.map(|(address, error)| format!("{address}: {}", error.message()));
         let load = json!({
             "failure": failure,
+            "hottest": sample.hottest_json(&view, LOAD_SAMPLE),
             "buckets": sample.buckets,
             "certificates": sample.certificates,
             "sampled": nodes.len() - sample.errors.len(),

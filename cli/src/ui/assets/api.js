@@ -47,7 +47,16 @@ export function explain(error, needs = 'access to this bucket') {
   if (error.kind === 'Unauthorized' && error.status !== 401) {
     return `${reason} Run \`annulet ui\` with a profile that has ${needs}.`
   }
+  if (error.kind === 'Overloaded') return `${reason} Try again in a moment.`
   return error.status === 503 ? `${reason} ${SEE_CLUSTER}` : reason
+}
+
+/**
+ * Whether the same request may succeed later.
+ * @param {unknown} error
+ */
+export function isTransient(error) {
+  return !(error instanceof Refusal) || error.status >= 500
 }
 
 export const SEE_CLUSTER = 'The Cluster page shows what to do.'

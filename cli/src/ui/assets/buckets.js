@@ -100,7 +100,7 @@ const COLUMNS = [
   numberColumn(
     'TTL',
     (bucket) => bucket.ttl_ms,
-    (ms) => (ms === null ? 'none' : format.duration(ms)),
+    (ms) => (ms === null ? 'none' : format.exactDuration(ms)),
     'For writes that specify none',
   ),
   { ...textColumn('Groups', groupsCell), help: 'The separator, and the limit of each group' },

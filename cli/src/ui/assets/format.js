@@ -40,6 +40,20 @@ export function duration(ms) {
   return `${SHORT.format(ms / unitMs)} ${unit}`
 }
 
+/**
+ * A duration that is not rounded, such as `1 d 12 h`.
+ * @param {number} ms
+ */
+export function exactDuration(ms) {
+  const parts = []
+  for (const [unit, unitMs] of UNITS) {
+    if (ms >= unitMs) parts.push(`${count(Math.floor(ms / unitMs))} ${unit}`)
+    ms %= unitMs
+  }
+  if (ms > 0 || parts.length === 0) parts.push(`${ms} ms`)
+  return parts.join(' ')
+}
+
 /** @param {number | null} microseconds */
 export function latency(microseconds) {
   return duration(microseconds === null ? null : microseconds / 1000)

@@ -1,7 +1,7 @@
 // The read-only key browser.
 
 /** @import { Bucket, Entry, KeyPage } from './types.js' */
-import { Refusal, explain, get } from './api.js'
+import { Refusal, explain, get, isTransient } from './api.js'
 import { byId, dataOf, html, update, updateOptions, withCode } from './dom.js'
 import * as format from './format.js'
 import { current, places } from './place.js'
@@ -10,7 +10,11 @@ import { current, places } from './place.js'
 export function offerBuckets(buckets) {
   names = buckets.map(({ name }) => name).sort(format.compareNames)
   separators = new Map(buckets.map(({ name, group_by }) => [name, group_by]))
-  if (current === place) render(false)
+  if (current !== place) return
+  render(false)
+  // An error stays in place until its request is answered.
+  if (listed !== null && failedList === listed) void fetchList(listed)
+  if (read !== null && failedRead === read) void fetchValue(read)
 }
 
 /**
@@ -32,9 +36,9 @@ function render(isArrival) {
     reverse.checked = place.get('reverse') !== ''
   }
   showOrder()
-  const wantedList = JSON.stringify([name, text, wantedOrder, place.get('cursor')])
+  const wantedList = JSON.stringify([name, text, wantedOrder, place.get('cursor'), startsInGroup()])
   const wantedValue = JSON.stringify([name, key])
-  if (wantedList !== listed) void showList((listed = wantedList))
+  if (wantedList !== listed) showList((listed = wantedList))
   if (wantedValue !== read) void open((read = wantedValue))
   markKey()
   showValue()
@@ -67,12 +71,34 @@ function showOrder() {
 }
 
 /** @param {string} request */
-async function showList(request) {
-  const [name, text, cursor] = [place.get('bucket'), place.get('prefix'), place.get('cursor')]
+function showList(request) {
+  const name = place.get('bucket')
   nextCursor = null
   showPager()
-  update(list, message(name === '' ? 'No bucket is selected.' : 'Searching…'))
-  if (name === '') return
+  if (name === '') return update(list, message('No bucket is selected.'))
+  if (!startsInGroup()) {
+    const why = 'Start after needs a whole key that is in the same group as the prefix.'
+    return update(list, message(why, 'error'))
+  }
+  update(list, message('Searching…'))
+  void fetchList(request)
+}
+
+function startsInGroup() {
+  const separator = separators.get(place.get('bucket'))
+  if (!separator || place.get('after') === '') return true
+  const [prefix, start] = ['prefix', 'after'].map((name) => {
+    const key = format.parseKey(place.get(name))
+    const end = key.indexOf(separator.charCodeAt(0))
+    return String(end < 0 ? key : key.subarray(0, end))
+  })
+  return prefix === start
+}
+
+/** @param {string} request */
+async function fetchList(request) {
+  const [name, text, cursor] = [place.get('bucket'), place.get('prefix'), place.get('cursor')]
+  failedList = null
   try {
     const search = { bucket: name, prefix: format.parseKey(text), ...order() }
     /** @type {KeyPage} */
@@ -83,7 +109,9 @@ async function showList(request) {
     markKey()
     showPager()
   } catch (error) {
-    if (request === listed) update(list, message(explain(error), 'error'))
+    if (request !== listed) return
+    if (isTransient(error)) failedList = request
+    update(list, message(explain(error), 'error'))
   }
 }
 
@@ -129,10 +157,27 @@ function keyItem(base64) {
   return html('li', {}, html('button', { 'data-key': name, 'data-focus': name }, name))
 }
 
+/** Marks the open key. The list is one stop for Tab: the focused key, that one, or the first. */
 function markKey() {
-  for (const button of list.querySelectorAll('button')) {
-    button.ariaCurrent = button.dataset.key === place.get('key') ? 'true' : null
+  const buttons = [...list.querySelectorAll('button')]
+  const chosen = buttons.find((button) => button.dataset.key === place.get('key'))
+  const stop = buttons.find((button) => button === document.activeElement) ?? chosen ?? buttons[0]
+  for (const button of buttons) {
+    button.ariaCurrent = button === chosen ? 'true' : null
+    button.tabIndex = button === stop ? 0 : -1
   }
+}
+
+/** @param {KeyboardEvent} event */
+function moveFocus(event) {
+  const buttons = [...list.querySelectorAll('button')]
+  const at = buttons.findIndex((button) => button === event.target)
+  const targets = { ArrowUp: at - 1, ArrowDown: at + 1, Home: 0, End: buttons.length - 1 }
+  const target = new Map(Object.entries(targets)).get(event.key)
+  if (target === undefined) return
+  event.preventDefault()
+  buttons[target]?.focus()
+  markKey()
 }
 
 /** @param {string} request */
@@ -141,6 +186,17 @@ async function open(request) {
   opened = null
   update(value, message(text === '' ? 'Select a key to see its value.' : 'Reading…'))
   if (text === '' || place.get('bucket') === '') return
+  await fetchValue(request)
+  // On a narrow screen, the value is below the list.
+  if (request === read && value.offsetTop > list.offsetTop + list.offsetHeight) {
+    value.parentElement?.scrollIntoView({ block: 'nearest' })
+  }
+}
+
+/** @param {string} request */
+async function fetchValue(request) {
+  const text = place.get('key')
+  failedRead = null
   try {
     const key = format.parseKey(text)
     const entry = await (await get('value', { bucket: place.get('bucket'), key })).json()
@@ -149,12 +205,9 @@ async function open(request) {
     showValue()
   } catch (error) {
     if (request !== read) return
+    if (isTransient(error)) failedRead = request
     const hint = error instanceof Refusal && error.kind === 'NotFound' ? escapeHint(text) : ''
     update(value, message(explain(error) + hint, 'error'))
-  }
-  // On a narrow screen, the value is below the list.
-  if (value.offsetTop > list.offsetTop + list.offsetHeight) {
-    value.parentElement?.scrollIntoView({ block: 'nearest' })
   }
 }
 
@@ -231,6 +284,11 @@ let opened = null
 let listed = null
 /** @type {string | null} */
 let read = null
+// The requests to repeat after the next poll.
+/** @type {string | null} */
+let failedList = null
+/** @type {string | null} */
+let failedRead = null
 
 const place = places.keys
 const bucket = byId('key-bucket', HTMLSelectElement)
@@ -284,6 +342,7 @@ next.addEventListener('click', () => {
   earlierCursors.set(nextCursor, place.get('cursor'))
   turnPage(nextCursor, 1)
 })
+list.addEventListener('keydown', moveFocus)
 list.addEventListener('click', (event) => {
   const key = dataOf(event, 'key')
   if (key !== null) select(key)

@@ -149,6 +149,7 @@ export interface Entry {
 export interface LoadSample {
   buckets: Load[]
   certificates: Load[]
+  hottest: HotKey[]
   /** How many of the nodes took a sample. */
   sampled: number
   /** A node that took none, and the reason. */
@@ -163,4 +164,17 @@ export interface Load {
   bytes_per_second: number
   mean_wait_us: number
   longest_wait_us: number
+}
+
+/** A key on its busiest node. */
+export interface HotKey {
+  bucket: string
+  /** `null` if the key is not UTF-8. */
+  key: string | null
+  key_base64: string | null
+  /** Without the middle of a long key, which may be a secret. */
+  short_key: string
+  reads_per_second: number
+  writes_per_second: number
+  node: string
 }

@@ -15,6 +15,12 @@ export function showWorkers(workers) {
 }
 
 /** @param {Worker} worker */
+function nameCell({ name }) {
+  const job = html('span', { class: 'muted' }, JOBS.get(name) ?? '')
+  return html('div', { class: 'worker' }, html('strong', {}, name), job)
+}
+
+/** @param {Worker} worker */
 function stateCell({ nodes, working, failing }) {
   if (failing > 0) return html('span', { class: 'pill bad' }, `failing on ${failing} of ${nodes}`)
   if (working > 0) return html('span', { class: 'pill busy' }, `working on ${working} of ${nodes}`)
@@ -38,12 +44,34 @@ function errorCell({ last_error }) {
   return html('span', { class: 'wrapped' }, format.visible(text))
 }
 
+const JOBS = new Map([
+  ['anti_entropy', 'Compares and repairs replicas'],
+  ['purge', 'Removes dead keys'],
+  ['expiry', 'Removes expired values'],
+  ['early_expiry', 'Removes expired values while space is short'],
+  ['eviction', 'Enforces size limits'],
+  ['compaction', 'Returns disk space'],
+  ['hints', 'Delivers writes that a node has missed'],
+  ['forwarding', 'Forwards writes to other regions'],
+  ['quarantine', 'Reviews hints that are too old to deliver'],
+  ['siblings', 'Replicates unfinished writes of siblings'],
+  ['inheritance', 'Fetches the purge marks of new partitions'],
+  ['streaming', 'Copies partitions in a rebalance'],
+  ['drain', 'Hands off ranges that have moved away'],
+  ['drain_check', 'Confirms that a moved bucket has drained'],
+  ['bucket_removal', 'Removes the records of deleted buckets'],
+  ['erasure', 'Erases deleted buckets from the files'],
+  ['sweep', 'Looks for corrupt records'],
+  ['corruption', 'Restores corrupt records'],
+  ['checkpoint', 'Stores fingerprints, for short restarts'],
+])
+
 const FAILING =
   'A failing worker cannot read its store. Check the disk of the node in its last error.'
 
 /** @type {Column<Worker>[]} */
 const COLUMNS = [
-  { title: 'Worker', cell: (worker) => worker.name, order: (worker) => worker.name },
+  { title: 'Worker', cell: nameCell, order: (worker) => worker.name },
   {
     title: 'State',
     cell: stateCell,
