@@ -263,7 +263,8 @@ fn import(dev: &Dev) {
          {{\"id\": \"y\", \"v\": 3}}\n{{\"id\": \"x\", \"v\": 4}}\n"
     );
     dev.place.write("bad.jsonl", &lines);
-    let args = ["import", "bad.jsonl", "--key", "id", "--value", "v"];
+    let args = "import bad.jsonl --key id --value v --allow-repeated-keys";
+    let args = Vec::from_iter(args.split(' '));
     let done = dev.run(&args).expect(3);
     assert!(done.text().starts_with("stored 3 of 5 rows"), "{done:?}");
     assert!(
@@ -312,10 +313,9 @@ const FIELDS_OF_MEMBERS: [&str; 12] = [
 fn cluster_bucket_and_bench_commands_report_their_results() {
     let dev = Dev::start();
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-    assert_eq!(
-        (&status["epoch"], &status["moves"]),
-        (&json!(2), &json!([]))
-    );
+    // The feature level rises in two steps if a node is slow to say which levels it supports.
+    assert!(matches!(status["epoch"].as_u64(), Some(2 | 3)), "{status}");
+    assert_eq!(status["moves"], json!([]));
     assert_eq!(
         (&status["partitions"], &status["under_replicated"]),
         (&json!(256), &json!([]))

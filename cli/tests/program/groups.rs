@@ -46,7 +46,7 @@ fn only_the_named_groups_are_deleted(dev: &Dev) {
 
 fn settings_are_shown_and_checked(dev: &Dev) {
     let created = run(dev, "bucket create chats --mode lww --group-by /").expect(0);
-    assert!(created.stderr.contains("0.7.0"), "{created:?}");
+    assert_eq!(created.stderr, "");
     assert!(
         created.text().contains("by '/', up to 1.00 GiB each"),
         "{created:?}"

@@ -10,7 +10,7 @@ fn the_last_row_of_a_key_wins_even_if_it_has_expired() {
     let rows = "id,end,ttl\nended,,60\nback,,60\nended,2020-01-01T00:00:00Z,\n\
                 back,2020-01-01T00:00:00Z,\nback,,7200\nbefore,2020-01-01T00:00:00Z,\n";
     dev.place.write("rows.csv", rows);
-    let import = "import rows.csv --key id --expires-at end --ttl-field ttl";
+    let import = "import rows.csv --key id --expires-at end --ttl-field ttl --allow-repeated-keys";
     let done = dev.run(&Vec::from_iter(import.split(' '))).expect(0);
     assert!(done.text().ends_with("lifetimes from 1m to 2h"), "{done:?}");
     assert!(

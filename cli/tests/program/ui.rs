@@ -1,4 +1,4 @@
-//! `annulet ui` over HTTP. tests/deploy/test_ui.py tests its page in a browser.
+//! `annulet ui` over HTTP. tests/deploy/test_ui*.py test its page in a browser.
 
 use crate::gateway::caller::{Gateway as Server, Reply};
 use crate::support::{Dev, Place, Running, signal, wait_until};

@@ -4,13 +4,13 @@ import json
 import shutil
 from contextlib import ExitStack, contextmanager
 
-import test_ui
+import browser as ui
 from harness import PATIENCE, await_output, reserve_port, running
 from installs import Project, documented
 
 # The browser's fixtures.
-playwright, browser = test_ui.playwright, test_ui.browser
-page, expect = test_ui.page, test_ui.expect
+playwright, browser = ui.playwright, ui.browser
+page, expect = ui.page, ui.expect
 
 FILL = """
 import annulet.sync
@@ -92,7 +92,7 @@ def test_a_cluster_of_three_is_backed_up_destroyed_and_restored_into_five(tmp_pa
         log = tmp_path / "ui"
         with running(["annulet", "--json", "ui", "--listen=127.0.0.1:0"], log, user.env) as ui:
             page.goto(await_output(ui, log, '"url"')[0]["url"])
-            expect(test_ui.tile(page, "Nodes up")).to_have_text("3 of 3")
+            expect(ui.tile(page, "Nodes up")).to_have_text("3 of 3")
             page.get_by_role("link", name="Buckets").click()
             expect(page.locator("#buckets")).to_contain_text("sessions")
 

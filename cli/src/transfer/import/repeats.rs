@@ -21,7 +21,7 @@ impl SeenRows {
         (*self.0.entry(key).or_insert(content) != content).then(|| {
             format!(
                 "{}: an earlier, different row also has the key {}, and would be lost; repeat \
-                 --key for each part of the key, or pass --allow-repeated-keys to keep the last row",
+                 --key for each part of the key, or pass --allow-repeated-keys to keep the last",
                 row.position,
                 output::brief(&row.key)
             )
