@@ -102,8 +102,8 @@ async fn refuse_outsiders(options: &ConnectOptions, view: &View) -> Result<(), F
             let seeds = counted(suspects.len() as u64, "seed");
             let why = format!("a cluster of {nodes} exists, but lacks {seeds}, such as {first}");
             return Err(Failure::failed(why).advise(
-                "give all nodes the same `peers`, with every node's address; stop them, delete \
-                 their data directories if those hold nothing of value, and start again",
+                "give all nodes the same `peers`, with every node's address, so that those without \
+                 data join; remove the seeds of another cluster from the profile",
             ));
         }
         sleep(POLL_EVERY).await;
