@@ -4,7 +4,7 @@
 //! # Layout
 //! - this file: starting the workers, access to the store, and the node's status
 //! - `driver`: runs a worker; `actions`: carries out its actions; `notices`: logs and counts them
-//! - `transfer`: bulk requests to peers, and their limit between regions
+//! - `transfer`: bulk requests to peers, and their limit between regions; `slots`: their number
 //! - [`quarantine`], [`repair`]: their reports, and an operator's requests
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `safe_to_stop`: whether this node can be stopped; `prepare_stop`: orders simultaneous stops
@@ -17,6 +17,7 @@ pub(crate) mod prepare_stop;
 pub(crate) mod quarantine;
 pub(crate) mod repair;
 pub(crate) mod safe_to_stop;
+mod slots;
 pub(crate) mod space;
 mod transfer;
 
@@ -69,6 +70,7 @@ pub(crate) struct Background {
     /// By kind of worker.
     wakes: [Notify; Kind::ALL.len()],
     wan_limit: transfer::WanLimit,
+    slots: slots::Slots,
     /// Limits the pages being written, so that they do not fill the write stage.
     written: Semaphore,
     /// Held while quarantined hints are read.
@@ -86,6 +88,7 @@ impl Background {
             settings: settings(limits),
             wakes: Default::default(),
             wan_limit: transfer::WanLimit::new(limits.wan_bytes_per_second),
+            slots: slots::Slots::default(),
             written: Semaphore::new(PAGES_WRITTEN_MAX),
             listing: Arc::default(),
             compacting: Arc::default(),

@@ -30,6 +30,7 @@ const STOPPING: &str = "the node is stopping";
 type Ended = Result<Outcome, String>;
 
 pub(super) async fn carry_out(state: &Arc<State>, action: Action) -> Outcome {
+    let _slot = state.background.slots.take(state.node, &action).await;
     let ended = match action {
         Action::Ask(request) => {
             let peer = request.peer;

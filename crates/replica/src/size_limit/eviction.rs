@@ -98,6 +98,8 @@ pub struct Evictions {
     pub count: u64,
     /// The step reached its bound on work, so the next one should follow at once.
     pub is_cut: bool,
+    /// The records that it read for its sample.
+    pub scanned: usize,
 }
 
 #[derive(Debug)]
@@ -175,7 +177,7 @@ impl Evictor {
         let is_grouped = view.groups(bucket.number).is_some();
         if wanted > 0 && matches!(self.round, Round::Sampling) {
             let least = if is_grouped { SAMPLE_MAX } else { SAMPLE };
-            done.is_cut = !self.take_sample(local, recency, wanted, least);
+            done.is_cut = !self.take_sample(local, recency, wanted, least, &mut done.scanned);
             if !done.is_cut {
                 done.questions = self.questions(local, bucket);
                 self.round = if done.questions.is_empty() {
@@ -283,23 +285,23 @@ impl Evictor {
         recency: &Recency,
         wanted: u64,
         least: usize,
+        read: &mut usize,
     ) -> bool {
         let left: u64 = self.victims.iter().map(Candidate::bytes).sum();
         if left >= wanted || self.victims.len() >= VICTIMS_MAX {
             return true;
         }
         let mut bytes = self.sample.iter().map(Candidate::bytes).sum::<u64>();
-        let mut read = 0;
         while self.passed < self.share.ranges.len()
             && self.sample.len() < SAMPLE_MAX
             && (self.sample.len() < least || left + bytes / 4 < wanted)
         {
-            if read >= SCANNED_MAX {
+            if *read >= SCANNED_MAX {
                 return false;
             }
             let range = self.share.ranges[0];
             if local.totals(range).is_none_or(|totals| totals.keys > 0) {
-                for (key, resident) in self.next_values(local, range, &mut read) {
+                for (key, resident) in self.next_values(local, range, read) {
                     if let Some(mut value) = Candidate::of(local.context, key, resident)
                         && (self.group.as_ref()).is_none_or(|group| group.position == value.hash)
                     {
@@ -532,6 +534,16 @@ impl Evictions {
     /// Whether there is nothing to apply.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty() && self.expired.is_empty()
+    }
+
+    /// Adds what another evictor of the bucket has to apply.
+    pub fn append(&mut self, other: Self) {
+        for (node, writes) in other.writes {
+            self.writes.entry(node).or_default().extend(writes);
+        }
+        self.expired.extend(other.expired);
+        self.count += other.count;
+        self.is_cut |= other.is_cut;
     }
 
     fn add(

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// On average, a group becomes a suspect whenever it has grown by this fraction of its limit.
 const SUSPECT_DIVISOR: u64 = 16;
 /// The most suspects that wait. A group that finds no room is suspected again as it grows.
-const SUSPECTS_MAX: usize = 1_024;
+const SUSPECTS_MAX: usize = 8_192;
 
 /// A group: its bucket's number and its position.
 pub type GroupId = (u32, KeyHash);

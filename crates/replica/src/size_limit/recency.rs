@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const SLOTS: usize = 1 << 21;
 /// The longest encoded question or answer, and the most keys in one.
 pub const MESSAGE_BYTES_MAX: usize = 8 * KEYS_MAX + 8;
-pub(super) const KEYS_MAX: usize = 32_768;
+pub(crate) const KEYS_MAX: usize = 32_768;
 /// A time of use further in the future is from a wrong clock, and does not protect the value.
 pub(super) const AHEAD_MS_MAX: u64 = 60_000;
 const UNREAD: u32 = u32::MAX;

@@ -13,6 +13,7 @@ use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::{Answer, Operation};
+use bytes::Bytes;
 use groups::Groups;
 use reads::{Asked, Inquiries, Target};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,8 +65,8 @@ struct Limited {
 pub enum Job {
     /// Dropping expired values.
     Expire,
-    /// Applying part of a bucket's evictions on this node, with the epoch that chose them.
-    Own(u32, u64, Evictions),
+    /// Applying a bucket's evictions of these keys on this node, with the epoch that chose them.
+    Own(u32, u64, Evictions, Vec<Bytes>),
     /// Sending evictions to this peer.
     Send(NodeId),
     /// Asking a peer about its reads.
@@ -122,12 +123,17 @@ impl Worker for Eviction {
     ) {
         match job {
             Job::Expire => self.end_own(node),
-            Job::Own(bucket, epoch, batch) => {
+            Job::Own(bucket, epoch, mut batch, keys) => {
                 self.end_own(node);
                 // If this node's usage could not fall, it would empty the other replicas.
-                let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
                 let answers = outcome.answers().unwrap_or_default();
-                if answers.iter().any(is_written) {
+                let is_written = |at: usize| matches!(answers.get(at), Some(Answer::Written(_)));
+                let refused = keys.iter().enumerate().filter(|(at, _)| !is_written(*at));
+                let refused: BTreeSet<_> = refused.map(|(_, key)| key).collect();
+                if (0..keys.len()).any(is_written) {
+                    for writes in batch.writes.values_mut() {
+                        writes.retain(|one| key_of(one).is_none_or(|key| !refused.contains(key)));
+                    }
                     self.send(node.id(), bucket, epoch, batch, plan);
                 }
             }
@@ -210,9 +216,7 @@ impl Eviction {
         round.full_quotas.sort_unstable();
         plan.notify(Notice::FullQuotas(round.full_quotas));
         plan.set_backlog(round.excess);
-        for (target, batch) in round.batches {
-            self.evict(node, target, batch, plan);
-        }
+        self.evict(node, round.batches, plan);
     }
 
     fn follow<S>(&mut self, node: &Node<'_, S>, plan: &mut Plan<Job>) {
@@ -238,20 +242,26 @@ impl Eviction {
         plan.notify(Notice::BrakeEased);
     }
 
+    /// The evictors of a round share their requests, so that many groups cannot flood a peer.
     fn evict<S>(
         &mut self,
         node: &Node<'_, S>,
-        target @ (bucket, _): Target,
-        mut batch: Evictions,
+        batches: Vec<(Target, Evictions)>,
         plan: &mut Plan<Job>,
     ) {
-        let questions = std::mem::take(&mut batch.questions);
-        let now_ms = node.local.mono_ms;
-        self.inquiries.ask(target, questions, now_ms, plan);
-        if batch.is_cut || !batch.is_empty() {
-            self.own_in_flight += usize::from(!batch.expired.is_empty());
-            plan.write(Job::Expire, std::mem::take(&mut batch.expired));
-            self.send(node.id(), bucket, node.view().ordinal(), batch, plan);
+        let mut questions = Vec::new();
+        let mut by_bucket = BTreeMap::<u32, Evictions>::new();
+        for (target @ (bucket, _), mut batch) in batches {
+            questions.push((target, std::mem::take(&mut batch.questions)));
+            by_bucket.entry(bucket).or_default().append(batch);
+        }
+        self.inquiries.ask(questions, node.local.mono_ms, plan);
+        for (bucket, mut batch) in by_bucket {
+            if batch.is_cut || !batch.is_empty() {
+                self.own_in_flight += usize::from(!batch.expired.is_empty());
+                plan.write(Job::Expire, std::mem::take(&mut batch.expired));
+                self.send(node.id(), bucket, node.view().ordinal(), batch, plan);
+            }
         }
     }
 
@@ -268,7 +278,8 @@ impl Eviction {
         let writes = batch.writes.get_mut(&own);
         if let Some(request) = writes.and_then(|writes| next_request(own, epoch, writes)) {
             self.own_in_flight += 1;
-            return plan.ask(Job::Own(bucket, epoch, batch), request);
+            let keys = request.operations.iter().filter_map(key_of).cloned();
+            return plan.ask(Job::Own(bucket, epoch, batch, keys.collect()), request);
         }
         for (peer, mut writes) in batch.writes {
             while self.in_flight.get(&peer) < Some(&IN_FLIGHT_MAX)
@@ -309,14 +320,20 @@ impl Limited {
     }
 }
 
+/// Every eviction is a write.
+fn key_of(operation: &Operation) -> Option<&Bytes> {
+    match operation {
+        Operation::Write(write) => Some(&write.key),
+        _ => None,
+    }
+}
+
 /// Takes the writes that fit into one request.
 fn next_request(peer: NodeId, epoch: u64, writes: &mut Vec<Operation>) -> Option<Request> {
     let mut bytes = 0;
     let fits = |operation: &&Operation| {
         let has_room = bytes < BATCH_BYTES;
-        if let Operation::Write(write) = operation {
-            bytes += write.key.len() + HEADER_BYTES;
-        }
+        bytes += key_of(operation).map_or(0, |key| key.len() + HEADER_BYTES);
         has_room
     };
     let count = writes.iter().take_while(fits).count();

@@ -11,9 +11,15 @@ use crate::workers::Node;
 use annulet_protocol::repair::RangeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-/// The most groups that evict at a time. Those that are furthest above their limit come first.
-const EVICTING_MAX: usize = 16;
+/// The bytes of the groups that evict at a time, which bound the memory of their samples. Each
+/// counts within the next two figures, so there are 16 large groups or 256 small ones.
+const EVICTING_BYTES_MAX: u64 = 16 << 20;
+const COUNTED_BYTES_MIN: u64 = 64 << 10;
+const COUNTED_BYTES_MAX: u64 = 1 << 20;
+/// Further groups wait for the next round once one has read this many records.
+const SCANNED_MAX: usize = 1 << 19;
 
 /// The groups that are near their limit on one node.
 #[derive(Debug, Default)]
@@ -56,38 +62,49 @@ impl Groups {
             }
         }
         self.choose_evictors(node, &cached);
+        let mut scanned = 0;
         for (id @ (bucket, position), evictor) in &mut self.evictors {
+            if scanned >= SCANNED_MAX {
+                break;
+            }
             let batch = evictor.step(&node.local, node.shared.recency(), cached[id]);
+            scanned += batch.scanned;
             round.batches.push(((*bucket, Some(*position)), batch));
         }
-        round.is_busy = self.monitor.is_busy(&node.shared.groups);
+        round.is_busy = scanned >= SCANNED_MAX || self.monitor.is_busy(&node.shared.groups);
         round
     }
 
-    /// A group keeps its evictor, with the victims that it has found, until another one needs it.
+    /// The groups that are furthest above their limit come first. A group keeps its evictor while
+    /// that awaits answers, and otherwise until another one needs the room.
     fn choose_evictors<S>(&mut self, node: &Node<'_, S>, cached: &BTreeMap<GroupId, Usage>) {
         let view = node.view();
-        self.evictors.retain(|id, _| cached.contains_key(id));
+        let range_of = |(bucket, position): GroupId| {
+            RangeId::from((bucket, position.partition(view.table.partitions)))
+        };
+        let mut before = std::mem::take(&mut self.evictors);
+        before.retain(|id, _| cached.contains_key(id));
+        let (idle, busy): (Vec<_>, Vec<_>) = before.keys().partition(|id| before[*id].is_idle());
         let over = cached.iter();
         let mut over: Vec<_> = over
             .filter(|(_, one)| one.bytes > one.limit_bytes)
             .collect();
         over.sort_by_key(|(_, one)| Reverse(one.bytes.saturating_mul(100) / one.limit_bytes));
-        let wanted = over.into_iter().filter_map(|(&(bucket, position), _)| {
-            let range = RangeId::from((bucket, position.partition(view.table.partitions)));
-            let (state, _) = range_state_in(view, node.local.context.marks, node.id(), range)?;
-            state.complete.then_some(((bucket, position), range))
+        let wanted = over.into_iter().map(|(id, _)| *id).filter(|id| {
+            let state = range_state_in(view, node.local.context.marks, node.id(), range_of(*id));
+            state.is_some_and(|(state, _)| state.complete)
         });
-        let wanted: BTreeMap<_, _> = wanted.take(EVICTING_MAX).collect();
-        for (id, range) in &wanted {
-            if self.evictors.len() >= EVICTING_MAX && !self.evictors.contains_key(id) {
-                let mut all = self.evictors.iter();
-                let spare = all.find(|(id, one)| !wanted.contains_key(id) && one.is_idle());
-                let Some((&spare, _)) = spare else { break };
-                self.evictors.remove(&spare);
+        let mut bytes = 0;
+        for id in busy.into_iter().chain(wanted).chain(idle) {
+            let Entry::Vacant(place) = self.evictors.entry(id) else {
+                continue;
+            };
+            bytes += (cached[&id].bytes).clamp(COUNTED_BYTES_MIN, COUNTED_BYTES_MAX);
+            if bytes > EVICTING_BYTES_MAX {
+                break;
             }
-            let new = || Evictor::of_group(*range, id.1);
-            self.evictors.entry(*id).or_insert_with(new);
+            let new = || Evictor::of_group(range_of(id), id.1);
+            place.insert(before.remove(&id).unwrap_or_else(new));
         }
     }
 }

@@ -1,23 +1,28 @@
-//! Asks the other replicas when the candidates for eviction were last read.
+//! Asks the other replicas when the candidates for eviction were last read. The evictors of a
+//! round share their requests.
 
 use super::Job;
+use crate::size_limit::recency::KEYS_MAX;
 use crate::workers::{Action, Outcome, Plan};
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The longest wait for a replica. It allows for a round trip between continents.
 const WAIT_MS: u64 = 500;
 
 /// A bucket, and the position of a group if only that evicts.
 pub(super) type Target = (u32, Option<KeyHash>);
+/// The keys to ask each replica about.
+pub(super) type Questions = BTreeMap<NodeId, Vec<KeyId>>;
 type Reads = Vec<(KeyId, u64)>;
 
 /// The questions in flight.
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
-    open: BTreeMap<Target, Inquiry>,
+    /// By number.
+    open: BTreeMap<u64, Inquiry>,
     /// The replicas whose answer is overdue, or whose last request failed slowly, each with whether
     /// a request is in flight. Eviction does not wait for them until they answer again.
     silent: BTreeMap<NodeId, bool>,
@@ -26,16 +31,18 @@ pub(super) struct Inquiries {
 
 #[derive(Debug)]
 struct Inquiry {
-    number: u64,
     deadline_ms: u64,
-    awaited: BTreeSet<NodeId>,
-    reads: Reads,
+    /// The keys of each evictor.
+    targets: BTreeMap<Target, Vec<KeyId>>,
+    /// The replica of each unanswered request.
+    awaited: Vec<NodeId>,
+    /// The latest read of each key.
+    reads: BTreeMap<KeyId, u64>,
 }
 
-/// One replica's part of an inquiry.
+/// One request of an inquiry.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    target: Target,
     number: u64,
     peer: NodeId,
     deadline_ms: u64,
@@ -48,38 +55,45 @@ impl Inquiries {
         self.silent.retain(|peer, _| view.member(*peer).is_some());
     }
 
-    pub(super) fn ask(
-        &mut self,
-        target: Target,
-        questions: BTreeMap<NodeId, Vec<KeyId>>,
-        now_ms: u64,
-        plan: &mut Plan<Job>,
-    ) {
-        if questions.is_empty() {
+    pub(super) fn ask(&mut self, all: Vec<(Target, Questions)>, now_ms: u64, plan: &mut Plan<Job>) {
+        let mut targets = BTreeMap::new();
+        let mut by_peer = Questions::new();
+        for (target, questions) in all.into_iter().filter(|(_, one)| !one.is_empty()) {
+            targets.insert(target, questions.values().flatten().copied().collect());
+            for (peer, keys) in questions {
+                by_peer.entry(peer).or_default().extend(keys);
+            }
+        }
+        if targets.is_empty() {
             return;
+        }
+        // A group's new evictor must not get the answers for its former one.
+        for earlier in self.open.values_mut() {
+            earlier.targets.retain(|one, _| !targets.contains_key(one));
         }
         self.count += 1;
         let mut inquiry = Inquiry {
-            number: self.count,
             deadline_ms: now_ms + WAIT_MS,
-            awaited: BTreeSet::new(),
-            reads: Vec::new(),
+            targets,
+            awaited: Vec::new(),
+            reads: BTreeMap::new(),
         };
-        for (peer, keys) in questions {
-            match self.silent.get_mut(&peer) {
-                Some(true) => continue,
-                Some(is_asked) => *is_asked = true,
-                None => drop(inquiry.awaited.insert(peer)),
+        for (peer, keys) in by_peer {
+            for keys in keys.chunks(KEYS_MAX) {
+                match self.silent.get_mut(&peer) {
+                    Some(true) => break,
+                    Some(is_asked) => *is_asked = true,
+                    None => inquiry.awaited.push(peer),
+                }
+                let asked = Asked {
+                    number: self.count,
+                    peer,
+                    deadline_ms: inquiry.deadline_ms,
+                };
+                plan.start(Job::Ask(asked), Action::AskReads(peer, keys.to_vec()));
             }
-            let asked = Asked {
-                target,
-                number: inquiry.number,
-                peer,
-                deadline_ms: inquiry.deadline_ms,
-            };
-            plan.start(Job::Ask(asked), Action::AskReads(peer, keys));
         }
-        self.open.insert(target, inquiry);
+        self.open.insert(self.count, inquiry);
     }
 
     pub(super) fn handle(&mut self, asked: Asked, outcome: Outcome, now_ms: u64) {
@@ -89,11 +103,16 @@ impl Inquiries {
         } else {
             self.silent.remove(&asked.peer);
         }
-        let inquiry = self.open.get_mut(&asked.target);
-        if let Some(inquiry) = inquiry.filter(|inquiry| inquiry.number == asked.number) {
-            inquiry.awaited.remove(&asked.peer);
-            if let Outcome::Reads(reads) = outcome {
-                inquiry.reads.extend(reads);
+        let Some(inquiry) = self.open.get_mut(&asked.number) else {
+            return;
+        };
+        if let Some(at) = inquiry.awaited.iter().position(|peer| *peer == asked.peer) {
+            inquiry.awaited.swap_remove(at);
+        }
+        if let Outcome::Reads(reads) = outcome {
+            for (key, read_ms) in reads {
+                let latest_ms = inquiry.reads.entry(key).or_default();
+                *latest_ms = read_ms.max(*latest_ms);
             }
         }
     }
@@ -101,10 +120,13 @@ impl Inquiries {
     /// Ends the inquiries that are answered or overdue. Returns their reads.
     pub(super) fn take_answered(&mut self, now_ms: u64) -> Vec<(Target, Reads)> {
         let mut answered = Vec::new();
-        for (target, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
+        for (_, inquiry) in self.open.extract_if(.., |_, one| one.due_ms() <= now_ms) {
             let overdue = inquiry.awaited.into_iter();
             self.silent.extend(overdue.map(|peer| (peer, true)));
-            answered.push((target, inquiry.reads));
+            let read = |key: KeyId| Some((key, *inquiry.reads.get(&key)?));
+            for (target, keys) in inquiry.targets {
+                answered.push((target, keys.into_iter().filter_map(read).collect()));
+            }
         }
         answered
     }

@@ -24,7 +24,6 @@ use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::top::TopKeys;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
-use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Range;
 
@@ -47,6 +46,11 @@ struct Rig {
     full_quotas: Vec<FullQuota>,
     runner: Option<Runner<Eviction>>,
     now_ms: u64,
+    /// The requests to other nodes so far, and the keys that they evicted.
+    requests: usize,
+    evicted: BTreeSet<Bytes>,
+    /// This node refuses evictions of the keys with this prefix.
+    refused: Option<&'static [u8]>,
 }
 
 impl Store for Counting {
@@ -87,6 +91,9 @@ impl Rig {
             full_quotas: Vec::new(),
             runner: None,
             now_ms: 1_000_000_000,
+            requests: 0,
+            evicted: BTreeSet::new(),
+            refused: None,
         };
         rig.set_group_limit(max_bytes);
         rig.settle();
@@ -213,11 +220,16 @@ impl Rig {
 
     /// Runs the worker until it is idle.
     fn settle(&mut self) {
+        assert!(self.run(10_000), "the worker does not come to rest");
+    }
+
+    /// Returns whether the worker became idle within this many turns.
+    fn run(&mut self, turns: usize) -> bool {
         let settings = settings();
         let new = || Runner::new(Eviction::default(), &settings, 0);
         let mut runner = self.runner.take().unwrap_or_else(new);
         let mut outcomes = Vec::new();
-        for _ in 0..10_000 {
+        for _ in 0..turns {
             self.now_ms += TICK_MS;
             runner.hurry();
             let plan = runner.turn(&node(self.local(), &self.shared, &settings), outcomes);
@@ -232,10 +244,10 @@ impl Rig {
                 .collect();
             if outcomes.is_empty() && runner.pause_ms(self.now_ms) > Some(TICK_MS) {
                 self.runner = Some(runner);
-                return;
+                return true;
             }
         }
-        panic!("the worker does not come to rest");
+        false
     }
 
     fn carry_out(&mut self, action: Action) -> Outcome {
@@ -245,11 +257,24 @@ impl Rig {
         };
         match action {
             Action::Ask(request) if request.peer == NODE => {
-                let all: Vec<_> = request.operations.into_iter().map(mutation).collect();
-                Outcome::Answers(self.decide(&all), 0)
+                let refused = self.refused;
+                let answer = |one: Operation| match key_of(&one).zip(refused) {
+                    Some((key, prefix)) if key.starts_with(prefix) => Answer::Unknown,
+                    _ => self.decide(&[mutation(one)]).remove(0),
+                };
+                Outcome::Answers(request.operations.into_iter().map(answer).collect(), 0)
+            }
+            Action::Ask(request) => {
+                self.requests += 1;
+                let keys = request.operations.iter().filter_map(key_of);
+                self.evicted.extend(keys.cloned());
+                Outcome::Done
             }
             Action::Write(all) => Outcome::Answers(self.decide(&all), 0),
-            Action::AskReads(..) => Outcome::Reads(Vec::new()),
+            Action::AskReads(..) => {
+                self.requests += 1;
+                Outcome::Reads(Vec::new())
+            }
             _ => Outcome::Done,
         }
     }
@@ -406,6 +431,30 @@ fn a_cache_evicts_the_least_recently_used_values_of_each_full_group() {
     }
     assert_eq!((rig.count("0", 0..1), rig.count("older", 0..50)), (1, 50));
     assert_eq!(rig.put("0/new"), None);
+}
+
+#[test]
+fn many_full_groups_share_their_requests() {
+    let mut rig = Rig::new(200);
+    rig.set_cache_limit(1 << 30);
+    let groups = || (0..2_000).map(|number: u32| number.to_string());
+    groups().for_each(|group| rig.fill(&group, 0..4));
+    rig.settle();
+    assert!(groups().all(|group| rig.count(&group, 0..4) == 2));
+    assert!(rig.requests < 200, "{}", rig.requests);
+}
+
+#[test]
+fn a_group_that_cannot_shrink_here_is_not_emptied_elsewhere() {
+    let mut rig = Rig::new(LIMIT);
+    rig.set_cache_limit(1 << 30);
+    rig.refused = Some(b"a/");
+    for group in ["a", "b"] {
+        rig.fill(group, 0..150);
+    }
+    rig.run(200);
+    assert_eq!(rig.count("b", 0..150), 100);
+    assert_eq!(rig.evicted.len(), 50);
 }
 
 #[test]
