@@ -31,6 +31,8 @@ from harness import (
 
 ARCHIVE = "cluster.tar.xz"
 MANIFEST = "manifest.json"
+# A cluster reaches this feature level whatever its `feature_level_max`.
+MINIMUM_LEVEL = 5
 # Configuration, data directories and client files. Certificates and logs are left out.
 PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
 POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]

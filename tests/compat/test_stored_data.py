@@ -13,7 +13,6 @@ from annulet import sync
 import stored
 from harness import NODES, RELEASES, Cluster, substitute, wait_for
 
-MINIMUM_LEVEL = 5
 # The header of a record of 100 bytes, and a body that was never written.
 TORN_RECORD = b"\xde\xad\xbe\xef\x64\x00\x01" + bytes(100)
 GET_AT_ONE = ["get", "k", "--level", "one", "--timeout", "2s"]
@@ -108,7 +107,7 @@ def check_records(cluster, manifest, names):
 def test_buckets_and_records_read_back_whole(private, manifest, setting):
     substitute(private.root / "cluster.toml", r"\A", setting)
     private.start(1, 2)
-    assert private.cli("cluster", "status", code=None)["features"]["level"] >= MINIMUM_LEVEL
+    assert private.cli("cluster", "status", code=None)["features"]["level"] >= stored.MINIMUM_LEVEL
     check_records(private, manifest, manifest["records"].keys() - {"async"})
     private.start(3)
     await_recovery(private)

@@ -55,8 +55,11 @@ def test_a_cluster_of_any_origin_serves_with_a_node_down(current, fixture, tmp_p
         wait_for("the new addresses", has_addresses)
         check_samples(cluster, "all")
 
+        is_held = "feature_level_max" in (tmp_path / "cluster.toml").read_text()
+        level = stored.MINIMUM_LEVEL if is_held else LEVEL
+
         def has_level():
-            return cluster.cli("cluster", "status", code=None)["features"]["level"] >= LEVEL
+            return cluster.cli("cluster", "status", code=None)["features"]["level"] >= level
 
         # The level rises only while every node is up.
         wait_for("the feature level to rise", has_level)
