@@ -43,6 +43,7 @@
 //! [`trust_clocks`]: crate::Client::trust_clocks
 //! [`recover`]: crate::Client::recover
 
+pub(crate) mod ask;
 mod auto_remove;
 pub(crate) mod buckets;
 mod changes;

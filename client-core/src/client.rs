@@ -1,5 +1,6 @@
 //! The client: connecting, closing and querying the status of nodes.
 
+use crate::admin::ask::{ASKED_MAX, REPORT_MAX};
 use crate::bucket::Bucket;
 use crate::bucket::fill::turns::Fills;
 use crate::bucket::increment::IncrementQueues;
@@ -8,7 +9,7 @@ use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::connect::ConnectOptions;
 use crate::driver::shared::Shared;
-use crate::net::connection::{self, Connection, Frames};
+use crate::net::connection;
 use crate::net::host::Host;
 use crate::profile::Profile;
 use crate::session::Session;
@@ -17,21 +18,17 @@ use annulet_coordinator::Result;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::lww::write::CLOSING_UNHEARD_HINT_AFTER_MS;
 use annulet_coordinator::policy::breaker::Breaker;
-use annulet_protocol::codec;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::ordinal;
-use annulet_protocol::status::{NodeHealth, StatusReply, StatusReport};
+use annulet_protocol::route::{Empty, Endpoint, Hints, Status};
+use annulet_protocol::status::{NodeHealth, Readiness, StatusReport};
 use annulet_protocol::view::{Member, View};
-use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
-use http::StatusCode;
 use std::collections::HashMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-/// Timeout of a status request to one node.
-const PROBE_MAX: Duration = Duration::from_secs(2);
 /// How long `close` waits for requests in flight, and how often it polls.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The part of that which a single silent replica gets.
@@ -39,8 +36,6 @@ const DRAIN_ONE_NODE_MS: u64 = 200;
 /// The same if it has never answered. Its hints have been sent by then.
 const DRAIN_UNHEARD_NODE_MS: u64 = CLOSING_UNHEARD_HINT_AFTER_MS + 5;
 const DRAIN_POLL: Duration = Duration::from_millis(1);
-/// The most nodes that are queried concurrently.
-const PROBES_AT_ONCE: usize = 512;
 
 /// A client of one cluster. It is cheap to clone, and all clones share one set of connections.
 /// Connect once per program and reuse the client.
@@ -408,9 +403,7 @@ impl Client {
         let newest = reports.map(|report| report.epoch).max().unwrap_or(0);
         // Reports carry the epoch's number, without its generation.
         let newest = ordinal(view.tip.generation, newest);
-        if let Err(why) = self.shared().refresh(newest).await {
-            tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
-        }
+        self.catch_up(newest).await;
         // Callers show the result beside this view, in which nodes may have joined or left.
         let view = self.view();
         let is_probed = |member: &&Member| {
@@ -442,7 +435,10 @@ impl Client {
             // Do not wait for a second timeout.
             let report = match probe.0 {
                 "down" => None,
-                _ => self.report(&member.address).await,
+                _ => {
+                    let node = (member.id, member.address.as_str());
+                    self.ask_at::<Status>(node, &Empty, REPORT_MAX).await.ok()
+                }
             };
             let others = report.as_ref().map(|reply| reply.report.node);
             let others = others.filter(|node| *node != member.id);
@@ -469,7 +465,7 @@ impl Client {
             };
             (member.id, status)
         });
-        stream::iter(each).buffered(PROBES_AT_ONCE).collect().await
+        stream::iter(each).buffered(ASKED_MAX).collect().await
     }
 
     /// Closes the client. Later calls fail with `Closed`, and calls in flight run to completion.
@@ -594,14 +590,9 @@ impl Client {
         let each = view.members.iter().map(|member| {
             let member = member.clone();
             async move {
-                let read = |body: Bytes| {
-                    codec::decode_hints(&body).map_err(|error| format!("invalid response: {error}"))
-                };
-                let report = match self.ask(&member.address, "/v1/hints").await {
-                    Ok(body) => read(body),
-                    Err(SendFailure::Rejected(error, _)) => Err(error.message().to_owned()),
-                    Err(SendFailure::NotSent(why) | SendFailure::Unanswered(why)) => Err(why),
-                };
+                let node = (member.id, member.address.as_str());
+                let report = self.ask_at::<Hints>(node, &Empty, REPORT_MAX).await;
+                let report = report.map_err(|error| error.message().to_owned());
                 MemberHints {
                     id: member.id,
                     address: member.address,
@@ -609,104 +600,23 @@ impl Client {
                 }
             }
         });
-        stream::iter(each).buffered(PROBES_AT_ONCE).collect().await
-    }
-
-    /// Fetches a node's status report; `None` on any failure.
-    async fn report(&self, address: &str) -> Option<StatusReply> {
-        let body = self.ask(address, "/v1/status").await.ok()?;
-        StatusReply::decode(&body).ok()
+        stream::iter(each).buffered(ASKED_MAX).collect().await
     }
 
     async fn probe(&self, address: &str) -> (&'static str, Option<String>) {
-        let answer = self.ask_any(address, "/readyz", PROBE_MAX).await;
-        let answer = answer.and_then(|(status, body)| match (status, body.as_ref()) {
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STARTING) => {
-                Ok(("starting", Some(String::from(STARTING))))
-            }
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_JOINING) => {
-                Ok(("starting", Some(String::from(JOINING))))
-            }
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_RECOVERING) => {
-                Ok(("starting", Some(String::from(RECOVERING))))
-            }
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STOPPING) => {
-                Ok(("stopping", Some(String::from(STOPPING))))
-            }
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_DISK) => {
-                Ok(("stopping", Some(String::from(STUCK))))
-            }
-            (StatusCode::OK, READY_FULL) => Ok(("full", Some(String::from(FULL)))),
-            (StatusCode::OK, READY_FILLING) => Ok(("up", Some(String::from(FILLING)))),
-            _ => connection::accepted(status, body).map(|_| ("up", None)),
+        let answer = self.get_text(address, Endpoint::Ready).await;
+        let readiness = answer.and_then(|(status, body)| match Readiness::of(&body) {
+            Some(readiness) => Ok(readiness),
+            None => connection::accepted(status, body).map(|_| Readiness::Ready),
         });
-        match answer {
-            Ok(state) => state,
+        match readiness {
+            Ok(readiness) => (readiness.state(), readiness.reason().map(str::to_owned)),
             // The node responds, but does not serve.
             Err(SendFailure::Rejected(error, _)) => ("stopping", Some(error.message().to_owned())),
             Err(SendFailure::NotSent(why) | SendFailure::Unanswered(why)) => ("down", Some(why)),
         }
     }
-
-    /// Fetches a node's report over a dedicated connection.
-    async fn ask(&self, address: &str, path: &str) -> std::result::Result<Bytes, SendFailure> {
-        let refused = |error| SendFailure::Rejected(error, None);
-        self.check_unscoped().map_err(refused)?;
-        let (status, body) = self.ask_any(address, path, PROBE_MAX).await?;
-        connection::accepted(status, body)
-    }
-
-    /// Opens a connection to one server, outside the pool.
-    pub(crate) async fn connect_to(
-        &self,
-        address: &str,
-    ) -> std::result::Result<Connection, SendFailure> {
-        let dialer = &self.shared().dialer;
-        let opened = dialer.open(address, Frames::Short, PROBE_MAX).await;
-        opened.map_err(|failure| match failure {
-            // Otherwise `probe` would report a rejected connection as `stopping`.
-            SendFailure::Rejected(error, _) => SendFailure::NotSent(error.message().to_owned()),
-            failure => failure,
-        })
-    }
-
-    /// Whether it is certain that no process listens at this address.
-    pub(crate) async fn is_refused_by(&self, address: &str) -> bool {
-        let refused = self.shared().dialer.is_refused_by(address);
-        tokio::time::timeout(PROBE_MAX, refused).await == Ok(true)
-    }
-
-    /// As `ask`, but with a given timeout, and returns a response of any status.
-    pub(crate) async fn ask_any(
-        &self,
-        address: &str,
-        path: &str,
-        limit: Duration,
-    ) -> std::result::Result<(StatusCode, Bytes), SendFailure> {
-        self.shared().dialer.resolve(address).await?;
-        let ask = async { self.connect_to(address).await?.get_any(path).await };
-        tokio::time::timeout(limit, ask).await.unwrap_or_else(|_| {
-            let why = format!("no response within {} ms", limit.as_millis());
-            Err(SendFailure::Unanswered(why))
-        })
-    }
 }
-
-/// Response bodies of `/readyz`.
-pub(crate) const NOT_READY_STARTING: &[u8] = b"starting\n";
-const NOT_READY_JOINING: &[u8] = b"no member\n";
-const NOT_READY_RECOVERING: &[u8] = b"recovering\n";
-const NOT_READY_STOPPING: &[u8] = b"stopping\n";
-const NOT_READY_DISK: &[u8] = b"disk does not answer\n";
-const READY_FULL: &[u8] = b"ready, disk full\n";
-const READY_FILLING: &[u8] = b"ready, disk filling\n";
-const STARTING: &str = "the node is starting and catching up with its peers";
-const JOINING: &str = "the node is not a member in its own view, as before it has joined";
-const RECOVERING: &str = "the node is recovering its data from other replicas";
-const STOPPING: &str = "the node is shutting down";
-const STUCK: &str = "its disk is not responding";
-const FULL: &str = "its disk is full: it accepts deletes but no new values";
-const FILLING: &str = "its disk is filling up: no data is rebalanced to it until space is freed";
 
 /// The fraction of its region's data that each member holds.
 fn shares(view: &View) -> Vec<f64> {
@@ -745,7 +655,7 @@ mod tests {
         });
         view.members.extend(more);
         let silent = Silent::of(view).await;
-        let members = tokio::time::timeout(3 * PROBE_MAX, silent.client.members()).await;
+        let members = tokio::time::timeout(3 * REPORT_MAX, silent.client.members()).await;
         let members = members.expect("the nodes were not probed concurrently");
         assert_eq!(members.len(), 160);
         assert!(members.iter().all(|member| member.state == "down"));

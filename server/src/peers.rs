@@ -33,16 +33,14 @@ use crate::net;
 use crate::pipeline::Failed;
 use crate::random;
 use crate::state::State;
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::Heartbeat;
+use annulet_protocol::route::{Endpoint, Hello, Message};
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::peers::heartbeat::{self, Heartbeats};
 use annulet_ring::peers::overlay::Overlay;
 use futures_util::{Stream, StreamExt, stream};
-use http::Method;
 use link::{Call, Reuse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +51,6 @@ use tokio::time::timeout;
 
 /// The most peers that [`heartbeats`] asks at a time.
 const ASKED_MAX: usize = 64;
-const HEARTBEAT_PATH: &str = "/v1/peer/hello";
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
 /// The number of rounds for which a peer's reply is remembered.
 const ROUNDS_KEPT: u32 = 12;
@@ -374,14 +371,15 @@ pub(crate) fn heartbeat_stream(
     nodes: Vec<NodeId>,
 ) -> impl Stream<Item = Heartbeat> {
     let ask = move |node| async move {
-        let message = (HEARTBEAT_PATH, bare_heartbeat(state, node));
-        let limits = (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES);
-        let body = state
+        let (ours, limits) = (
+            bare_heartbeat(state, node),
+            (HEARTBEAT_TIMEOUT, Reuse::Brief),
+        );
+        let theirs = state
             .links
-            .post(view, node, message, limits, Reuse::Brief)
+            .ask::<Hello>(view, node, &ours, limits)
             .await
             .ok()?;
-        let theirs = codec::decode_heartbeat(&body).ok()?;
         let theirs = (theirs.node == node).then_some(theirs)?;
         features::heard(state, &theirs);
         Some(theirs)
@@ -390,14 +388,32 @@ pub(crate) fn heartbeat_stream(
     asked.filter_map(std::future::ready)
 }
 
-/// An encoded heartbeat without store incarnations. It confirms no address either.
-fn bare_heartbeat(state: &State, to: NodeId) -> Vec<u8> {
-    codec::encode(&Heartbeat {
+/// A heartbeat without store incarnations. It confirms no address either.
+fn bare_heartbeat(state: &State, to: NodeId) -> Heartbeat {
+    Heartbeat {
         store: None,
         known: None,
         peer_address: None,
         ..state.heartbeat(clock::now_ms(), to)
-    })
+    }
+}
+
+/// Sends a heartbeat to whichever node is at an address. `ours` runs once the connection is open.
+async fn heartbeat_at(
+    state: &State,
+    address: &str,
+    reuse: Reuse,
+    mut ours: impl FnMut() -> Vec<u8> + Send,
+) -> Result<Heartbeat, String> {
+    let call = Call {
+        method: Endpoint::Hello.method(),
+        path: Endpoint::Hello.path(),
+        body: &mut || ours().into(),
+        limits: (HEARTBEAT_TIMEOUT, Heartbeat::BYTES_MAX),
+        reuse,
+    };
+    let cluster = state.view().cluster;
+    link::decoded(&state.links.call(cluster, address, call).await?)
 }
 
 /// Both sides of a heartbeat exchange.
@@ -411,22 +427,13 @@ async fn exchange_heartbeat(state: &Arc<State>, peer: &Peer) -> Result<Exchange,
     let address = state.links.moved.address(peer.node, &peer.address);
     // The clocks are read once the connection is open, so that the handshake does not count.
     let mut said = None;
-    let mut heartbeat = || {
+    let heartbeat = || {
         let (_, ours) = said.insert((clock::now(), state.heartbeat(clock::now_ms(), peer.node)));
         ours.peer_address = Some(address.clone());
-        codec::encode(ours).into()
+        ours.encode()
     };
-    let call = Call {
-        method: Method::POST,
-        path: HEARTBEAT_PATH,
-        body: &mut heartbeat,
-        limits: (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES),
-        reuse: peer.reuse,
-    };
-    let cluster = state.view().cluster;
-    let body = state.links.call(cluster, &address, call).await?;
+    let theirs = heartbeat_at(state, &address, peer.reuse, heartbeat).await?;
     let (sent, ours) = said.ok_or("no heartbeat was sent")?;
-    let theirs = codec::decode_heartbeat(&body).map_err(|error| error.to_string())?;
     if theirs.node != peer.node {
         // The name may lead to the right node by now.
         state.links.close(&address);

@@ -194,8 +194,8 @@ impl Server {
     pub fn readiness(&self) -> impl Fn() -> Option<(bool, &'static str)> + Send + Sync + use<> {
         let state = Arc::downgrade(&self.state);
         move || {
-            let (status, text) = crate::http::readiness(&*state.upgrade()?);
-            Some((status.is_success(), text.trim_end()))
+            let readiness = state.upgrade()?.readiness();
+            Some((readiness.is_ready(), readiness.as_str()))
         }
     }
 

@@ -16,13 +16,16 @@ use crate::pipeline::Pipeline;
 use crate::pipeline::served::ServedView;
 use annulet_protocol::disk::DiskSpace;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::message::DiskState;
 use annulet_protocol::message::{Heartbeat, KnownStore};
+use annulet_protocol::status::Readiness;
 use annulet_protocol::view::{MemberState, View};
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::workers;
 use annulet_ring::rebalance::replacement;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 
 /// The subsystems and settings of a running node.
 pub(crate) struct State {
@@ -105,6 +108,24 @@ impl State {
     /// The view in effect, with its encoding.
     pub(crate) fn served(&self) -> Arc<ServedView> {
         self.metadata.served()
+    }
+
+    /// Whether this node serves.
+    pub(crate) fn readiness(&self) -> Readiness {
+        let recovering_ranges = || crate::background::repair::published(self).recovering_ranges;
+        match self.pipeline.disk().state() {
+            _ if self.stopping.load(Ordering::Acquire) => Readiness::Stopping,
+            _ if self.serves_nothing() => Readiness::Rebuilding,
+            _ if !self.metadata.has_begun() => Readiness::Starting,
+            _ if !self.is_member() => Readiness::NoMember,
+            _ if !self.peers.reachable.is_confirmed() => Readiness::Starting,
+            _ if self.is_rebuilding() => Readiness::Rebuilding,
+            _ if self.pipeline.is_stuck() => Readiness::Stuck,
+            _ if recovering_ranges() > 0 => Readiness::Recovering,
+            DiskState::Full => Readiness::DiskFull,
+            DiskState::Filling => Readiness::DiskFilling,
+            DiskState::Ok | DiskState::Other => Readiness::Ready,
+        }
     }
 
     /// Whether this node is a member that has finished joining, and so can be a replica.

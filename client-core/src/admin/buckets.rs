@@ -3,6 +3,7 @@
 
 mod spec;
 
+use crate::admin::changes::CHANGE;
 use crate::admin::changes::make;
 use crate::client::Client;
 use crate::net::host::Host;
@@ -11,12 +12,11 @@ use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
-use annulet_protocol::codec;
 use annulet_protocol::features::GROUPS;
 use annulet_protocol::level::Level;
-use annulet_protocol::metadata::{BucketReply, BucketRequest, DeleteBucket, number_of};
+use annulet_protocol::metadata::{BucketRequest, DeleteBucket};
+use annulet_protocol::route::Buckets;
 use annulet_protocol::siblings::merges::Merge;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -471,9 +471,7 @@ impl Client {
         self.check_cluster()?;
         shared.ready().await?;
         let newer = self.view().ordinal() + 1;
-        if let Err(why) = shared.refresh(newer).await {
-            tracing::debug!(%why, "no newer view was found");
-        }
+        self.catch_up(newer).await;
         Ok(self.view().buckets.clone())
     }
 
@@ -541,14 +539,9 @@ impl Client {
             change: system::change()?,
             command: action.command(),
         };
-        let body = Bytes::from(codec::encode(&request));
-        let reply = make(shared, "/v1/buckets", body, codec::decode_bucket_reply).await?;
-        let BucketReply { epoch, bucket, .. } = reply;
-        if let Err(why) = shared.refresh(epoch).await {
-            // A later call will fetch it.
-            tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
-        }
-        Ok(bucket)
+        let reply = make::<Buckets>(shared, &request, CHANGE).await?;
+        self.catch_up(reply.epoch).await;
+        Ok(reply.bucket)
     }
 }
 

@@ -6,18 +6,11 @@ use crate::net::connection::{Connection, Frames};
 use crate::net::host::Host;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::codec::DecodeError;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::Route;
 use annulet_ring::metadata::Rejection;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The total timeout of a change.
-const CHANGE_MAX: Duration = Duration::from_secs(12);
-/// The timeout for one node, which is longer than the node's own retries take.
-const SERVER_MAX: Duration = Duration::from_secs(6);
-type Decode<R> = fn(&[u8]) -> std::result::Result<R, DecodeError>;
 
 /// The timeouts of a metadata request.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +21,10 @@ pub(crate) struct Timeouts {
     pub(crate) server: Duration,
 }
 
-const CHANGE: Timeouts = Timeouts {
-    total: CHANGE_MAX,
-    server: SERVER_MAX,
+/// The timeouts of a change of buckets or members. A node's own retries take less than its share.
+pub(crate) const CHANGE: Timeouts = Timeouts {
+    total: Duration::from_secs(12),
+    server: Duration::from_secs(6),
 };
 /// The timeout for connecting to one node.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -40,26 +34,11 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The first definitive rejection, or else the last node's error with the outcome so far.
-pub(crate) async fn make<R>(
+pub(crate) async fn make<R: Route>(
     shared: &Arc<Shared>,
-    path: &'static str,
-    body: Bytes,
-    decode: Decode<R>,
-) -> Result<R> {
-    make_within(shared, path, body, decode, CHANGE).await
-}
-
-/// [`make`] with other timeouts.
-///
-/// # Errors
-/// As [`make`].
-pub(crate) async fn make_within<R>(
-    shared: &Arc<Shared>,
-    path: &'static str,
-    body: Bytes,
-    decode: Decode<R>,
+    request: &R::Request,
     timeouts: Timeouts,
-) -> Result<R> {
+) -> Result<R::Reply> {
     let view = shared.view();
     let mut addresses: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
     let turn = shared.jitter(NodeId(view.epoch)) % addresses.len().max(1) as u64;
@@ -69,7 +48,17 @@ pub(crate) async fn make_within<R>(
         let dialer = Arc::clone(&shared.dialer);
         async move { dialer.open(&address, Frames::Short, CONNECT_MAX).await }
     };
-    let post = |connection| post(connection, path, body.clone(), decode, timeouts.server);
+    let post = |mut connection: Connection| async move {
+        let late = |_| {
+            SendFailure::Unanswered(format!(
+                "no response within {} s",
+                timeouts.server.as_secs()
+            ))
+        };
+        tokio::time::timeout(timeouts.server, connection.ask::<R>(request))
+            .await
+            .map_err(late)?
+    };
     make_at(addresses, timeouts.total, open, post).await
 }
 
@@ -166,23 +155,6 @@ where
             error
         }
     })
-}
-
-async fn post<R>(
-    mut connection: Connection,
-    path: &'static str,
-    body: Bytes,
-    decode: Decode<R>,
-    limit: Duration,
-) -> std::result::Result<R, SendFailure> {
-    let posted = connection.post(path, body);
-    let body = tokio::time::timeout(limit, posted)
-        .await
-        .unwrap_or_else(|_| {
-            let why = format!("no response within {} s", limit.as_secs());
-            Err(SendFailure::Unanswered(why))
-        })?;
-    decode(&body).map_err(|error| SendFailure::Unanswered(error.to_string()))
 }
 
 /// The error for a command that the cluster would reject.

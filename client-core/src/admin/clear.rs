@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::net::host::Host;
-use bytes::Bytes;
+use annulet_protocol::route::{Clear, Clearing};
 use futures_util::stream::{self, StreamExt};
 use std::future::ready;
 use std::time::Duration;
@@ -16,7 +16,8 @@ impl Client {
         let Some(bucket) = view.bucket_named(bucket) else {
             return;
         };
-        let path = format!("/v1/clearing?bucket={}&prefix={has_prefix}", bucket.number);
+        let bucket = bucket.number;
+        let notice = Clearing { bucket, has_prefix };
         let random = self.shared().jitter(Default::default());
         let addresses = crate::net::views::some_of(&view.members, random).take(ASKED_MAX);
         let connections = stream::iter(addresses)
@@ -24,9 +25,9 @@ impl Client {
             .buffer_unordered(ASKED_MAX);
         let announce = async {
             let first = connections.filter_map(ready).next().await;
-            first?.post(&path, Bytes::new()).await.ok()
+            first?.ask::<Clear>(&notice).await.ok()
         };
-        if !matches!(tokio::time::timeout(LIMIT, announce).await, Ok(Some(_))) {
+        if !matches!(tokio::time::timeout(LIMIT, announce).await, Ok(Some(()))) {
             tracing::debug!("no node has logged the clearing of a bucket");
         }
     }

@@ -1,9 +1,8 @@
 //! The operator's confirmation that the nodes' clocks are right.
 
-use super::repair::failed;
 use crate::client::Client;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use bytes::Bytes;
+use annulet_protocol::route::{Empty, TrustClocks};
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -27,25 +26,14 @@ impl Client {
     pub async fn trust_clocks(&self) -> Result<()> {
         let view = self.newest_view().await?;
         let voters = view.tip.keepers.iter().filter_map(|id| view.member(*id));
-        let asked = voters.map(|voter| tokio::time::timeout(LIMIT, self.trust(&voter.address)));
-        let results = join_all(asked).await.into_iter().flatten();
+        let asked = voters.map(|voter| self.ask::<TrustClocks>(voter.id, &Empty, LIMIT));
+        let results = join_all(asked).await.into_iter();
         let rank = |error: &Error| error.kind() == ErrorKind::Unavailable;
         let best = results.min_by_key(|result| result.as_ref().err().map(rank));
         let why = "no metadata voter responded: check that the nodes are running";
         best.unwrap_or_else(|| Err(Error::new(ErrorKind::Unavailable, why)))
     }
-
-    async fn trust(&self, address: &str) -> Result<()> {
-        self.post_empty(address, PATH).await.map(drop)
-    }
-
-    /// Posts to a route that takes no body.
-    pub(super) async fn post_empty(&self, address: &str, path: &'static str) -> Result<Bytes> {
-        let mut connection = self.connect_to(address).await.map_err(failed)?;
-        connection.post(path, Bytes::new()).await.map_err(failed)
-    }
 }
 
-const PATH: &str = "/v1/trust-clocks";
 /// How long a voter has to answer.
 const LIMIT: Duration = Duration::from_secs(5);

@@ -1,9 +1,11 @@
 //! Compaction of one node's store on request.
 
 use crate::client::Client;
-use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_coordinator::Result;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::{Compact, Empty};
 use annulet_protocol::status::CompactReply;
+use std::time::Duration;
 
 impl Client {
     /// Compacts a node's whole store, waits until that is done, and reports the space in use before
@@ -24,28 +26,6 @@ impl Client {
     /// respond, stops, or cannot finish the compaction. `InvalidInput` if it is not a member of the
     /// cluster.
     pub async fn compact(&self, id: NodeId) -> Result<CompactReply> {
-        self.shared().ready().await?;
-        let view = self.view();
-        let member = view.member(id).ok_or_else(|| {
-            Error::new(
-                ErrorKind::InvalidInput,
-                format!("the cluster has no node {id}"),
-            )
-        })?;
-        let address = &member.address;
-        let body = self.post_empty(address, PATH).await?;
-        let reply = CompactReply::decode(&body).map_err(|error| {
-            Error::new(
-                ErrorKind::Internal,
-                format!("{address}: invalid response: {error}"),
-            )
-        })?;
-        if reply.node != id {
-            let why = format!("node {} responds at {address}, not node {id}", reply.node);
-            return Err(Error::new(ErrorKind::Unavailable, why));
-        }
-        Ok(reply)
+        self.ask::<Compact>(id, &Empty, Duration::MAX).await
     }
 }
-
-const PATH: &str = "/v1/compact";

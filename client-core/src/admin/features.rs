@@ -1,21 +1,15 @@
 //! The cluster's feature level, and the nodes that keep it from rising.
 
+use super::ask::{ASKED_MAX, REPORT_MAX};
 use crate::client::Client;
-use crate::net::connection::Frames;
-use annulet_protocol::codec;
 use annulet_protocol::features::Holdout;
 use annulet_protocol::limits::EPOCH_NUMBER_MAX;
-use annulet_protocol::metadata::Deltas;
+use annulet_protocol::metadata::{Deltas, EpochId};
+use annulet_protocol::route::Epochs;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_ring::metadata::features::Reports;
 use futures_util::{StreamExt, stream};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The longest time that a node has to report its level.
-const REPORT_MAX: Duration = Duration::from_secs(2);
-/// The most nodes that are asked at a time.
-const ASKED_MAX: usize = 512;
 
 /// The cluster's feature level, and how far an upgrade has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,24 +65,18 @@ impl Client {
         let answers = asked.buffer_unordered(ASKED_MAX);
         let answers: Vec<_> = answers.filter_map(std::future::ready).collect().await;
         let newest = answers.iter().map(|answer| answer.newest.ordinal()).max();
-        if let Err(why) = self.shared().refresh(newest.unwrap_or(0)).await {
-            tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
-        }
+        self.catch_up(newest.unwrap_or(0)).await;
         (self.view(), answers)
     }
 
     async fn ask_level(&self, member: Member) -> Option<Deltas> {
-        let asking = async {
-            let dialer = &self.shared().dialer;
-            let opened = dialer
-                .open(&member.address, Frames::Short, REPORT_MAX)
-                .await;
-            // No record follows this epoch, so the answer is short.
-            let path = format!("/v1/chain?after={EPOCH_NUMBER_MAX}");
-            let (body, _) = opened.ok()?.get_timed(&path, || ()).await.ok()?;
-            codec::decode_deltas(&body).ok()
+        // No record follows this epoch, so the answer is short.
+        let after = EpochId {
+            number: EPOCH_NUMBER_MAX,
+            ..EpochId::default()
         };
-        let answer = tokio::time::timeout(REPORT_MAX, asking).await.ok()?;
+        let node = (member.id, member.address.as_str());
+        let answer = self.ask_at::<Epochs>(node, &after, REPORT_MAX).await.ok();
         answer.filter(|answer| answer.node == member.id)
     }
 }

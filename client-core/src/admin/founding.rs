@@ -1,10 +1,9 @@
 //! Permits nodes without data to found a cluster, for `annulet cluster found`. Not a stable API.
 
-use super::repair::failed;
+use super::ask::failed;
 use crate::client::Client;
 use annulet_coordinator::{Error, ErrorKind};
-use annulet_protocol::founding::PERMIT_PATH;
-use bytes::Bytes;
+use annulet_protocol::route::{Empty, Found};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
@@ -44,14 +43,14 @@ async fn reach<'a>(client: &Client, seed: &'a str) -> Result<&'a str, Error> {
 async fn permit_through(client: &Client, seed: &str, report: &impl Fn(&str)) -> Error {
     loop {
         let posted = match client.connect_to(seed).await {
-            Ok(mut connection) => connection.post(PERMIT_PATH, Bytes::new()).await,
+            Ok(mut connection) => connection.ask::<Found>(&Empty).await,
             Err(failure) => Err(failure),
         };
         match posted.map_err(failed) {
             Err(error) if error.kind() == ErrorKind::Unauthorized => return error,
             Err(error) if is_awaited(&error) => report(error.message()),
             // The node is down, starting or serving, which connecting shows too.
-            Ok(_) | Err(_) => sleep(RETRY_DELAY).await,
+            Ok(()) | Err(_) => sleep(RETRY_DELAY).await,
         }
     }
 }

@@ -1,20 +1,20 @@
 //! Changing nodes and the maximum replication factor. The metadata voters commit each change, and
 //! the cluster then rebalances automatically.
 
+use crate::admin::changes::CHANGE;
 use crate::admin::changes::make;
 use crate::client::Client;
 use crate::net::host::Host;
 use crate::net::views;
 use crate::system;
 use annulet_coordinator::Result;
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::members::{
-    LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
+    LeaveMember, MemberCommand, MemberRequest, SetListLength, SetMember,
 };
-use annulet_protocol::metadata::number_of;
+use annulet_protocol::route::Endpoint;
+use annulet_protocol::route::Members;
 use annulet_protocol::view::Member;
-use bytes::Bytes;
 use std::time::Duration;
 
 /// Changes to a node's settings. The default value changes nothing.
@@ -181,14 +181,9 @@ impl Client {
             change: system::change()?,
             command,
         };
-        let body = Bytes::from(codec::encode(&request));
-        let reply = make(shared, "/v1/members", body, codec::decode_member_reply).await?;
-        let MemberReply { epoch, member, .. } = reply;
-        if let Err(why) = shared.refresh(epoch).await {
-            // A later call will fetch it.
-            tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
-        }
-        Ok(member)
+        let reply = make::<Members>(shared, &request, CHANGE).await?;
+        self.catch_up(reply.epoch).await;
+        Ok(reply.member)
     }
 
     /// Whether the node at this address passes its readiness check in time, and is not another than
@@ -205,7 +200,7 @@ impl Client {
     async fn ask_readiness(&self, address: &str) -> Option<bool> {
         let asked_ms = self.shared().clock.mono_ms();
         let mut connection = self.connect_to(address).await.ok()?;
-        let (status, _) = connection.get_any("/readyz").await.ok()?;
+        let (status, _) = connection.get_any(Endpoint::Ready.path()).await.ok()?;
         let view = self.view();
         let member = view.members.iter().find(|member| member.address == address);
         let Some(member) = member.filter(|_| status.is_success()) else {

@@ -1,14 +1,11 @@
 //! One node's Prometheus metrics.
 
-use super::repair::{failed, invalid};
+use super::ask::failed;
 use crate::client::Client;
 use crate::net::connection;
-use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_coordinator::Result;
 use annulet_protocol::ids::NodeId;
-use std::time::Duration;
-
-/// The longest time that a node has to answer.
-const SCRAPE_MAX: Duration = Duration::from_secs(2);
+use annulet_protocol::route::Endpoint;
 
 impl Client {
     /// Fetches the metrics at a node's address, in the OpenMetrics text format that Prometheus
@@ -29,14 +26,9 @@ impl Client {
     /// `InvalidInput` if the node is not a member of the cluster, `Unavailable` if it does not
     /// respond, and `Unauthorized` if the client's certificate may not read metrics.
     pub async fn node_metrics(&self, id: NodeId) -> Result<String> {
-        self.shared().ready().await?;
-        let view = self.view();
-        let member = view.member(id).ok_or_else(|| {
-            let why = format!("the cluster has no node {id}");
-            Error::new(ErrorKind::InvalidInput, why)
-        })?;
-        let answer = self.ask_any(&member.address, "/metrics", SCRAPE_MAX).await;
+        let address = self.member(id).await?.address;
+        let answer = self.get_text(&address, Endpoint::Metrics).await;
         let body = answer.and_then(|(status, body)| connection::accepted(status, body));
-        String::from_utf8(body.map_err(failed)?.into()).map_err(invalid)
+        Ok(String::from_utf8_lossy_owned(body.map_err(failed)?.into()))
     }
 }

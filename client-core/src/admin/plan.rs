@@ -4,16 +4,14 @@
 mod progress;
 
 use crate::client::{Client, MemberStatus};
-use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::{Empty, SafeToStop};
 use annulet_protocol::status::StopReply;
 use annulet_protocol::view::{MemberState, View};
 use annulet_ring::placement::loss::{BucketLoss, losses};
 use annulet_ring::rebalance::plan::{RebalancePlan, RebalancePlanError, RingChange};
 use annulet_ring::rebalance::projection::{Disks, Limit, Projector};
-use http::StatusCode;
 pub use progress::{MoveProgress, Progress, ReplicaProgress};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -159,23 +157,7 @@ impl Client {
     /// `Unavailable` if the node does not respond. `InvalidInput` if it is not a member of the
     /// cluster.
     pub async fn safe_to_stop(&self, id: NodeId) -> Result<StopReply> {
-        self.shared().ready().await?;
-        let view = self.view();
-        let member = view.member(id).ok_or_else(|| {
-            let why = format!("the cluster has no node {id}");
-            Error::new(ErrorKind::InvalidInput, why)
-        })?;
-        let path = "/v1/safe-to-stop";
-        let body = match self.ask_any(&member.address, path, STOP_ANSWER_MAX).await {
-            Ok((StatusCode::OK | StatusCode::CONFLICT, body)) => body,
-            Ok((status, body)) => accepted(crate::net::connection::accepted(status, body))?,
-            Err(failure) => accepted(Err(failure))?,
-        };
-        let unreadable = |error: codec::DecodeError| {
-            let why = format!("{}: invalid response: {error}", member.address);
-            Error::new(ErrorKind::Internal, why)
-        };
-        codec::decode_stop_reply(&body).map_err(unreadable)
+        self.ask::<SafeToStop>(id, &Empty, STOP_ANSWER_MAX).await
     }
 
     /// Announces that the node at this address wants to stop. The reply has no reasons once it is
@@ -189,15 +171,6 @@ impl Client {
 
 /// The timeout of the safe-to-stop check, in which the node waits up to two seconds for its peers.
 const STOP_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(5);
-
-pub(super) fn accepted<T>(answer: std::result::Result<T, SendFailure>) -> Result<T> {
-    answer.map_err(|failure| match failure {
-        SendFailure::Rejected(error, _) => error,
-        SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
-            Error::new(ErrorKind::Unavailable, why)
-        }
-    })
-}
 
 fn refused(error: &RebalancePlanError) -> Error {
     Error::new(ErrorKind::InvalidInput, error.to_string())

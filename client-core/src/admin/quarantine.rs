@@ -1,14 +1,14 @@
 //! Reads, applies and discards quarantined hints for the CLI. This module is not a stable API.
 
 use crate::client::Client;
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
-use annulet_protocol::codec;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::quarantine::{
     HINTS_MAX, HintId, QuarantineReply, QuarantineRequest, QuarantinedHint,
 };
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::record::Record;
+use annulet_protocol::route::Quarantine;
 use annulet_protocol::siblings::Siblings;
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -194,27 +194,21 @@ async fn ask(
         )
     };
     let address = &view.member(to).ok_or_else(gone)?.address;
-    let unavailable = |why| Error::new(ErrorKind::Unavailable, format!("{address}: {why}"));
-    let failed = |failure| match failure {
-        SendFailure::Rejected(error, _) => error,
-        SendFailure::NotSent(why) | SendFailure::Unanswered(why) => unavailable(why),
-    };
     let request = QuarantineRequest {
         cluster: view.cluster,
         to,
         discard,
         list_after,
     };
-    let exchange = async {
-        let mut connection = client.connect_to(address).await.map_err(failed)?;
-        let posted = connection.post(PATH, codec::encode(&request).into()).await;
-        posted.map_err(failed)
-    };
-    let late = |_| unavailable(format!("no response within {} s", TIMEOUT.as_secs()));
-    let body = tokio::time::timeout(TIMEOUT, exchange)
-        .await
-        .map_err(late)??;
-    QuarantineReply::decode(&body).map_err(|error| invalid(to, error))
+    let reply = client
+        .ask_at::<Quarantine>((to, address), &request, TIMEOUT)
+        .await;
+    reply.map_err(|error| match error.kind() {
+        ErrorKind::Unavailable => {
+            Error::new(error.kind(), format!("{address}: {}", error.message()))
+        }
+        _ => error,
+    })
 }
 
 fn invalid(node: NodeId, why: impl std::fmt::Display) -> Error {
@@ -222,5 +216,4 @@ fn invalid(node: NodeId, why: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Internal, why)
 }
 
-const PATH: &str = "/v1/hints/quarantine";
 const TIMEOUT: Duration = Duration::from_secs(60);

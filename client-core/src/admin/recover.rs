@@ -1,15 +1,14 @@
 //! Forced reconfiguration: restarts the metadata log after a majority of the metadata voters is
 //! permanently lost.
 
-use crate::admin::changes::{Timeouts, make_within};
+use crate::admin::changes::{Timeouts, make};
 use crate::client::Client;
 use crate::system;
 use annulet_coordinator::Result;
-use annulet_protocol::codec;
 use annulet_protocol::metadata::recovery::{
     RECOVERY_SECONDS_MAX, RecoverOutcome, RecoverReply, RecoverRequest,
 };
-use bytes::Bytes;
+use annulet_protocol::route::Recover;
 use std::time::Duration;
 
 /// Recovery waits several times for unreachable nodes, of which there may be thousands.
@@ -74,14 +73,9 @@ impl Client {
             recovery: system::change()?,
             proceed,
         };
-        let body = Bytes::from(codec::encode(&request));
-        let decode = codec::decode_recover_reply;
-        let reply = make_within(shared, "/v1/recover", body, decode, TIMEOUTS).await?;
-        if let RecoverOutcome::Done(reconfiguration) = &reply.outcome
-            && let Err(why) = shared.refresh(reconfiguration.epoch.ordinal()).await
-        {
-            // A later call will fetch it.
-            tracing::debug!(%why, "failed to fetch the view after a forced reconfiguration");
+        let reply = make::<Recover>(shared, &request, TIMEOUTS).await?;
+        if let RecoverOutcome::Done(reconfiguration) = &reply.outcome {
+            self.catch_up(reconfiguration.epoch.ordinal()).await;
         }
         Ok(reply)
     }

@@ -4,23 +4,19 @@ mod full;
 #[cfg(test)]
 mod tests;
 
+use super::ask::{ASKED_MAX, REPORT_MAX};
 use crate::client::Client;
-use crate::net::connection::{self, Connection};
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
+use annulet_coordinator::Result;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::status::{BucketShare, PurgeDelay, RepairReport};
+use annulet_protocol::route::{self, Empty};
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::{Member, MemberState, View};
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 pub use full::{Repair, RepairProgress, RepairState};
 
-/// The longest time that a node has to report.
-const REPORT_MAX: Duration = Duration::from_secs(2);
-/// The most nodes that are asked at a time.
-const ASKED_MAX: usize = 512;
 /// The whole ring, in parts per billion.
 const RING_PPB: u128 = 1_000_000_000;
 
@@ -116,29 +112,9 @@ impl Client {
         }
     }
 
-    /// Whether its certificate is limited to some buckets, and so gets no reports from the nodes.
-    /// Not a stable API.
-    #[doc(hidden)]
-    pub fn is_scoped(&self) -> bool {
-        self.shared().dialer.is_scoped()
-    }
-
-    /// Gives the nodes' answer to a request for a report, which they would log as a refusal.
-    pub(crate) fn check_unscoped(&self) -> Result<()> {
-        if !self.is_scoped() {
-            return Ok(());
-        }
-        let why = "a node's reports require role client or admin, but this certificate is scoped";
-        Err(Error::new(ErrorKind::Unauthorized, why))
-    }
-
     async fn ask_repair(&self, id: NodeId, address: &str) -> Result<RepairReport> {
-        self.check_unscoped()?;
-        let asking = async {
-            let mut connection = self.connect_to(address).await.map_err(failed)?;
-            report(&mut connection, id).await
-        };
-        within(REPORT_MAX, asking).await
+        self.ask_at::<route::Repair>((id, address), &Empty, REPORT_MAX)
+            .await
     }
 }
 
@@ -270,37 +246,4 @@ fn members(view: &View) -> Vec<Member> {
     let members = view.members.iter();
     let members = members.filter(|member| member.state != MemberState::Lost);
     members.cloned().collect()
-}
-
-/// Fetches a node's report.
-async fn report(connection: &mut Connection, id: NodeId) -> Result<RepairReport> {
-    let (status, body) = connection.get_any("/v1/repair").await.map_err(failed)?;
-    let body = connection::accepted(status, body).map_err(failed)?;
-    let report = RepairReport::decode(&body).map_err(invalid)?;
-    if report.node != id {
-        let why = format!("node {} responds at this address", report.node);
-        return Err(Error::new(ErrorKind::Unavailable, why));
-    }
-    Ok(report)
-}
-
-async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T>>) -> Result<T> {
-    let answer = tokio::time::timeout(limit, asking).await;
-    answer.unwrap_or_else(|_| {
-        let why = format!("no response within {} ms", limit.as_millis());
-        Err(Error::new(ErrorKind::Unavailable, why))
-    })
-}
-
-pub(super) fn failed(failure: SendFailure) -> Error {
-    match failure {
-        SendFailure::Rejected(error, _) => error,
-        SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
-            Error::new(ErrorKind::Unavailable, why)
-        }
-    }
-}
-
-pub(super) fn invalid(error: impl std::fmt::Display) -> Error {
-    Error::new(ErrorKind::Internal, format!("invalid response: {error}"))
 }

@@ -1,11 +1,11 @@
 //! Asks a node for its turn to stop, for `annulet node prepare-stop`. Not a stable API.
 
-use super::plan::accepted;
+use super::ask::{REPORT_MAX, failed};
 use crate::client::Client;
 use crate::net::connection::Connection;
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
-use annulet_protocol::codec;
-use annulet_protocol::status::{PrepareStop, StopReply};
+use annulet_coordinator::{Result, SendFailure};
+use annulet_protocol::route::{self, Endpoint};
+use annulet_protocol::status::{PrepareStop, Readiness, StopReply};
 
 /// Repeated requests to one node. They share a connection, so that they do not depend on DNS.
 #[derive(Debug)]
@@ -41,7 +41,10 @@ impl StopRequests {
         };
         let is_idle = match &mut self.connection {
             Some(connection) => is_starting(connection).await,
-            None => self.client.is_refused_by(&self.address).await,
+            None => {
+                let refused = self.client.shared().dialer.is_refused_by(&self.address);
+                tokio::time::timeout(REPORT_MAX, refused).await == Ok(true)
+            }
         };
         if is_idle { Ok(Vec::new()) } else { Err(error) }
     }
@@ -51,22 +54,21 @@ impl StopRequests {
         let address = &self.address;
         let mut connection = match self.connection.take().filter(|one| !one.is_closed()) {
             Some(connection) => connection,
-            None => accepted(self.client.connect_to(address).await)?,
+            None => self.client.connect_to(address).await.map_err(failed)?,
         };
         let settle_s = self.settle_s;
-        let request = codec::encode(&PrepareStop { settle_s });
-        let answer = connection.post("/v1/prepare-stop", request.into()).await;
+        let answer = connection
+            .ask::<route::PrepareStop>(&PrepareStop { settle_s })
+            .await;
         if matches!(answer, Ok(_) | Err(SendFailure::Rejected(..))) {
             self.connection = Some(connection);
         }
-        let why = |error| format!("{address}: invalid response: {error}");
-        codec::decode_stop_reply(&accepted(answer)?)
-            .map_err(|error| Error::new(ErrorKind::Internal, why(error)))
+        answer.map_err(failed)
     }
 }
 
 /// A node that opens its store or waits for its peers answers only health checks.
 async fn is_starting(connection: &mut Connection) -> bool {
-    let answer = connection.get_any("/readyz").await;
-    answer.is_ok_and(|(_, body)| body == crate::client::NOT_READY_STARTING)
+    let answer = connection.get_any(Endpoint::Ready.path()).await;
+    answer.is_ok_and(|(_, body)| Readiness::of(&body) == Some(Readiness::Starting))
 }

@@ -1,11 +1,10 @@
 //! A summary of the whole cluster from one request.
 
-use super::repair::{failed, invalid};
 use crate::client::Client;
-use crate::net::connection;
 use crate::net::host::Host;
-use annulet_coordinator::{ErrorKind, Result, SendFailure};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::{Empty, Summary};
 use annulet_protocol::survey::ClusterSummary;
 use annulet_ring::peers::survey::BUDGET_MS;
 use std::time::Duration;
@@ -42,27 +41,20 @@ impl Client {
         // In a random order, because neighbors in the list may be down together.
         let salt = self.shared().jitter(NodeId(view.epoch));
         members.sort_by_key(|member| (member.id.0 ^ salt).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let mut last = SendFailure::NotSent("no node address is known".into());
+        let mut last = Error::new(ErrorKind::Unavailable, "no node address is known");
         for member in members.into_iter().take(TRIED_MAX) {
-            let answer = self.ask_any(&member.address, "/v1/summary", SUMMARY_MAX);
-            let answer = answer.await;
-            match answer.and_then(|(status, body)| connection::accepted(status, body)) {
-                Ok(body) => return self.with_its_view(&body).await,
-                Err(SendFailure::Rejected(error, _)) if error.kind() == ErrorKind::Unauthorized => {
-                    return Err(error);
+            match self
+                .ask_at::<Summary>((member.id, &member.address), &Empty, SUMMARY_MAX)
+                .await
+            {
+                Ok(summary) => {
+                    self.catch_up(summary.epoch).await;
+                    return Ok(summary);
                 }
-                Err(failure) => last = failure,
+                Err(error) if error.kind() == ErrorKind::Unauthorized => return Err(error),
+                Err(error) => last = error,
             }
         }
-        Err(failed(last))
-    }
-
-    /// Decodes a summary, and fetches the newest view that it mentions.
-    async fn with_its_view(&self, body: &[u8]) -> Result<ClusterSummary> {
-        let summary = ClusterSummary::decode(body).map_err(invalid)?;
-        if let Err(why) = self.shared().refresh(summary.epoch).await {
-            tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
-        }
-        Ok(summary)
+        Err(last)
     }
 }

@@ -1,10 +1,9 @@
 //! One node's hottest and largest keys.
 
-use super::repair::{failed, invalid};
 use crate::client::Client;
-use crate::net::connection;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::{Top, TopSample};
 use annulet_protocol::top::{SAMPLE_MS_MAX, TopKeys};
 use std::time::Duration;
 
@@ -28,27 +27,12 @@ impl Client {
     /// respond, and `Overloaded` if it is taking another sample. `InvalidInput` if the duration is
     /// out of range, or the node is not a member.
     pub async fn top_keys(&self, id: NodeId, duration: Duration) -> Result<TopKeys> {
-        let refused = |why| Err(Error::new(ErrorKind::InvalidInput, why));
-        let ms = duration.as_millis();
-        if !(1..=SAMPLE_MS_MAX.into()).contains(&ms) {
-            return refused(format!(
-                "the duration is {ms} ms: it must be 1 to {SAMPLE_MS_MAX} ms"
-            ));
+        let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        if !(1..=SAMPLE_MS_MAX).contains(&ms) {
+            let why = format!("the duration is {ms} ms: it must be 1 to {SAMPLE_MS_MAX} ms");
+            return Err(Error::new(ErrorKind::InvalidInput, why));
         }
-        self.shared().ready().await?;
-        let view = self.view();
-        let Some(address) = view.member(id).map(|member| &member.address) else {
-            return refused(format!("the cluster has no node {id}"));
-        };
-        let path = format!("/v1/top?ms={ms}");
-        let answer = self.ask_any(address, &path, duration + ANSWER_MAX).await;
-        let (status, body) = answer.map_err(failed)?;
-        let body = connection::accepted(status, body).map_err(failed)?;
-        let top = TopKeys::decode(&body).map_err(invalid)?;
-        if top.node != id {
-            let why = format!("node {} responds at {address}, not node {id}", top.node);
-            return Err(Error::new(ErrorKind::Unavailable, why));
-        }
-        Ok(top)
+        self.ask::<Top>(id, &TopSample { ms }, duration + ANSWER_MAX)
+            .await
     }
 }

@@ -7,6 +7,7 @@ use crate::net::host::Host;
 use crate::net::transport::Transport;
 use annulet_coordinator::policy::breaker::{Breaker, Endpoint, Probe};
 use annulet_coordinator::{ErrorKind, SendFailure};
+use annulet_protocol::route;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::StatusCode;
 use std::future::ready;
@@ -124,7 +125,7 @@ async fn responds(dialer: Arc<Dialer>, address: String, open: Option<Transport>)
             Some(connection) => connection,
             None => Transport::Http(dialer.open(&address, Frames::Short, PROBE_MAX).await?),
         };
-        connection.get_any("/readyz").await
+        connection.get_any(route::Endpoint::Ready.path()).await
     };
     match response.await {
         Ok((status @ StatusCode::SERVICE_UNAVAILABLE, body)) => matches!(

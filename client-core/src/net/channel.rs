@@ -24,6 +24,7 @@ use annulet_coordinator::{Error, ErrorKind};
 use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
+use annulet_protocol::route::{Endpoint, Message as _};
 use annulet_protocol::watch::{ChangePoll, Notices};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -165,7 +166,7 @@ impl NodeChannel {
                 return Err(SendFailure::NotSent("polls require HTTP/2".into()));
             };
             connection
-                .post("/v1/changes", codec::encode(poll).into())
+                .post(Endpoint::Changes.path(), codec::encode(poll).into())
                 .await
         };
         let limit = Duration::from_millis(poll.wait_ms.into()) + POLL_GRACE;

@@ -12,12 +12,13 @@ use annulet_net::Resolver;
 use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;
+use annulet_protocol::route::{self, Message};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::response::Parts;
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use rustls::{ClientConfig, HandshakeKind};
 use rustls_pki_types::ServerName;
 use std::io;
@@ -216,6 +217,28 @@ impl Connection {
         matches!(ready, Poll::Ready(Err(_))) || self.ended.has_changed().is_err()
     }
 
+    /// Sends the request of a route.
+    pub(crate) async fn ask<R: route::Route>(
+        &mut self,
+        request: &R::Request,
+    ) -> Result<R::Reply, SendFailure> {
+        let (path, body) = R::encode(request);
+        let request = self.request(R::ENDPOINT.method(), &path);
+        let (head, body) = self
+            .send(request, [body, Bytes::new(), Bytes::new()], |_| {})
+            .await?;
+        if head.status == StatusCode::CONFLICT
+            && let Ok(reply) = R::Reply::decode(&body)
+            && R::is_conflict(&reply)
+        {
+            return Ok(reply);
+        }
+        R::Reply::decode(&accepted(head.status, body)?).map_err(|error| {
+            let why = format!("{}: invalid response: {error}", self.authority);
+            SendFailure::Rejected(Error::new(ErrorKind::Internal, why), None)
+        })
+    }
+
     /// Sends a POST and returns the response's body.
     pub(crate) async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, SendFailure> {
         let body = [body, Bytes::new(), Bytes::new()];
@@ -230,7 +253,7 @@ impl Connection {
         body: Body,
         arrives: impl FnMut(usize),
     ) -> Result<Bytes, SendFailure> {
-        let (head, answer) = self.exchange(Method::POST, path, body, arrives).await?;
+        let (head, answer) = self.exchange("POST", path, body, arrives).await?;
         accepted(head.status, answer)
     }
 
@@ -242,7 +265,7 @@ impl Connection {
         arrives: impl Fn(),
     ) -> Result<(Bytes, Option<u64>), SendFailure> {
         let (head, answer) = self
-            .exchange(Method::GET, path, Body::default(), |_| arrives())
+            .exchange("GET", path, Body::default(), |_| arrives())
             .await?;
         Ok((accepted(head.status, answer)?, time_ms(&head)))
     }
@@ -254,7 +277,7 @@ impl Connection {
         tag: &str,
         arrives: impl Fn(),
     ) -> Result<(Option<Bytes>, Option<u64>), SendFailure> {
-        let request = self.request(Method::GET, path);
+        let request = self.request("GET", path);
         let request = request.header(http::header::IF_NONE_MATCH, tag);
         let (head, answer) = self.send(request, Body::default(), |_| arrives()).await?;
         let is_changed = head.status != StatusCode::NOT_MODIFIED;
@@ -264,16 +287,14 @@ impl Connection {
 
     /// Sends a GET and returns the response, whatever its status.
     pub(crate) async fn get_any(&mut self, path: &str) -> Result<(StatusCode, Bytes), SendFailure> {
-        let (head, answer) = self
-            .exchange(Method::GET, path, Body::default(), |_| {})
-            .await?;
+        let (head, answer) = self.exchange("GET", path, Body::default(), |_| {}).await?;
         Ok((head.status, answer))
     }
 
     /// Calls `arrives` with the response's total length after the headers and after each part.
     async fn exchange(
         &mut self,
-        method: Method,
+        method: &str,
         path: &str,
         body: Body,
         arrives: impl FnMut(usize),
@@ -281,7 +302,7 @@ impl Connection {
         self.send(self.request(method, path), body, arrives).await
     }
 
-    fn request(&self, method: Method, path: &str) -> http::request::Builder {
+    fn request(&self, method: &str, path: &str) -> http::request::Builder {
         Request::builder()
             .method(method)
             .uri(format!("https://{}{path}", self.authority))
@@ -574,7 +595,7 @@ mod tests {
         });
         let mut connection = connection.expect("a connection");
         let mut reported = 0;
-        let got = connection.exchange(Method::GET, "/", Body::default(), |_| reported += 1);
+        let got = connection.exchange("GET", "/", Body::default(), |_| reported += 1);
         assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
         // One notification was for the response header.
         reported - 1

@@ -4,6 +4,7 @@ use super::connection::{self, Body, Connection, Route, accepted};
 use super::framed::Framed;
 use annulet_coordinator::SendFailure;
 use annulet_protocol::frame::Kind;
+use annulet_protocol::route::Endpoint;
 use bytes::Bytes;
 use http::StatusCode;
 use rustls::ClientConfig;
@@ -72,7 +73,7 @@ impl Transport {
             }
             // The box keeps the future small for frames.
             Self::Http(connection) => {
-                Box::pin(connection.post_with_callback("/v1/ops", body, begins)).await
+                Box::pin(connection.post_with_callback(Endpoint::Ops.path(), body, begins)).await
             }
         }
     }

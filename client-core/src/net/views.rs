@@ -9,7 +9,9 @@ use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::message::Request;
+use annulet_protocol::metadata::Deltas;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
+use annulet_protocol::route::{Endpoint, Epochs, Message as _, Route as _};
 use annulet_protocol::view::{Member, View};
 use annulet_protocol::{codec, founding};
 use annulet_ring::metadata;
@@ -247,7 +249,7 @@ async fn ask(
         (Some(view), _, Transport::Http(connection)) => {
             let tag = codec::view_tag(&codec::encode(&view));
             let clock = Clock::start();
-            let got = connection.get_if_changed("/v1/view", &tag, note_arrival);
+            let got = connection.get_if_changed(Endpoint::View.path(), &tag, note_arrival);
             let (body, time_ms) = got.await.map_err(fail)?;
             let time = time_ms.map(|time_ms| (time_ms, clock));
             match body {
@@ -257,7 +259,7 @@ async fn ask(
         }
         (_, _, connection) => {
             let clock = Clock::start();
-            let got = connection.get_timed("/v1/view", note_arrival);
+            let got = connection.get_timed(Endpoint::View.path(), note_arrival);
             let (body, time_ms) = got.await.map_err(fail)?;
             (body, time_ms.map(|time_ms| (time_ms, clock)))
         }
@@ -282,7 +284,10 @@ pub(crate) async fn identify(connection: &mut Connection, cluster: ClusterId) ->
         to: None,
         groups: true,
     });
-    let body = connection.post("/v1/ops", empty.into()).await.ok()?;
+    let body = connection
+        .post(Endpoint::Ops.path(), empty.into())
+        .await
+        .ok()?;
     Some(codec::decode_reply(&body).ok()?.node)
 }
 
@@ -305,15 +310,10 @@ async fn follow(
 ) -> Option<View> {
     let mut view = known.clone();
     for _ in 0..DELTAS_MAX {
-        let EpochId {
-            generation,
-            number,
-            hash,
-        } = view.point();
-        let path = format!("/v1/chain?after={number}&hash={hash}&generation={generation}");
+        let (path, _) = Epochs::encode(&view.point());
         let got = connection.get_timed(&path, || arrives.send_replace(()));
         let (body, _) = got.await.ok()?;
-        let deltas = codec::decode_deltas(&body).ok()?;
+        let deltas = Deltas::decode(&body).ok()?;
         if deltas.fork || deltas.cluster != view.cluster || !is_near(&view, deltas.newest) {
             return None;
         }

@@ -2,19 +2,12 @@
 
 pub(crate) mod large;
 
-use crate::hints::HintsReport;
 use crate::limits::{
-    DEPTH_MAX, EPOCHS_MAX, JOINT_MAX, KEY_BYTES_MAX, MEMBERS_MAX, OPERATIONS_MAX,
-    REQUEST_OVERHEAD_BYTES, SIBLINGS_LONGEST_MAX, VIEW_BYTES_MAX, VOTERS_MAX,
+    DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES, SIBLINGS_LONGEST_MAX,
+    VIEW_BYTES_MAX,
 };
-use crate::members::{MemberReply, MemberRequest};
-use crate::message::{Failure, Heartbeat, Operation, Reply, Request};
-use crate::metadata::recovery::{RecoverOutcome, RecoverReply, RecoverRequest};
-use crate::metadata::{BucketReply, BucketRequest, Deltas, MetadataReply, MetadataRequest};
-use crate::metadata::{MetadataAnswer, MetadataQuestion, Offer};
-use crate::status::{CORRUPT_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
+use crate::message::{Failure, Operation, Reply, Request};
 use crate::view::View;
-use bytes::Bytes;
 pub use large::{Pieces, sharing};
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +62,7 @@ pub fn decode_request(bytes: &[u8], value_bytes_max: usize) -> Result<Request, D
 }
 
 /// The size limit of a request, in bytes. It fits the largest siblings record.
-pub fn request_bytes_max(value_bytes_max: usize) -> usize {
+pub const fn request_bytes_max(value_bytes_max: usize) -> usize {
     merged_bytes_max(value_bytes_max) + REQUEST_OVERHEAD_BYTES + KEY_BYTES_MAX
 }
 
@@ -93,173 +86,6 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
 /// # Errors
 /// If it is malformed.
 pub fn decode_failure(bytes: &[u8]) -> Result<Failure, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes a report on hints.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_hints(bytes: &[u8]) -> Result<HintsReport, DecodeError> {
-    limit("bytes", bytes.len(), HINTS_REPORT_BYTES_MAX)?;
-    decode(bytes)
-}
-
-/// Longest report on hints in bytes. Every listed hint can have a key of maximum length.
-const HINTS_REPORT_BYTES_MAX: usize = 16 << 20;
-
-/// Decodes a node's status.
-///
-/// # Errors
-/// If it is malformed, too long, or lists too many partitions or nodes.
-pub fn decode_status(bytes: &[u8]) -> Result<StatusReport, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    let report: StatusReport = decode(bytes)?;
-    no_more("copies", report.copies.len(), JOINT_MAX)?;
-    no_more("damaged", report.damaged.len(), CORRUPT_MAX)?;
-    Ok(report)
-}
-
-/// Decodes a request to prepare a stop.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_prepare_stop(bytes: &[u8]) -> Result<crate::status::PrepareStop, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes the result of a safe-to-stop check.
-///
-/// # Errors
-/// If it is malformed, too long, or has too many reasons.
-pub fn decode_stop_reply(bytes: &[u8]) -> Result<StopReply, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    let reply: StopReply = decode(bytes)?;
-    no_more("reasons", reply.reasons.len(), STOP_REASONS_MAX)?;
-    Ok(reply)
-}
-
-/// Decodes a message that is one byte string.
-///
-/// # Errors
-/// If it is anything else.
-pub fn decode_bytes(bytes: &[u8]) -> Result<Bytes, DecodeError> {
-    decode(bytes)
-}
-
-/// Decodes a heartbeat.
-///
-/// # Errors
-/// If it is malformed.
-pub fn decode_heartbeat(bytes: &[u8]) -> Result<Heartbeat, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes a request about the metadata log.
-///
-/// # Errors
-/// If it is malformed, too long, or has too many records.
-pub fn decode_metadata_request(bytes: &[u8]) -> Result<MetadataRequest, DecodeError> {
-    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
-    let request: MetadataRequest = decode(bytes)?;
-    if let MetadataQuestion::Offer(Offer { records, .. }) = &request.question {
-        no_more("records", records.len(), EPOCHS_MAX)?;
-    }
-    Ok(request)
-}
-
-/// Decodes a reply about the metadata log.
-///
-/// # Errors
-/// If it is malformed, too long, or has too many records.
-pub fn decode_metadata_reply(bytes: &[u8]) -> Result<MetadataReply, DecodeError> {
-    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
-    let reply: MetadataReply = decode(bytes)?;
-    if let MetadataAnswer::Stands(stands) = &reply.answer {
-        no_more("records", stands.records.len(), EPOCHS_MAX)?;
-    }
-    Ok(reply)
-}
-
-/// Decodes the records that follow an epoch.
-///
-/// # Errors
-/// If they are malformed, too long or too many.
-pub fn decode_deltas(bytes: &[u8]) -> Result<Deltas, DecodeError> {
-    limit("bytes", bytes.len(), METADATA_BYTES_MAX)?;
-    let deltas: Deltas = decode(bytes)?;
-    no_more("records", deltas.records.len(), EPOCHS_MAX)?;
-    Ok(deltas)
-}
-
-/// Longest message about the metadata log in bytes. It fits at least one record of any size.
-pub const METADATA_BYTES_MAX: usize = 2 << 20;
-
-/// Decodes a request for a forced reconfiguration.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_recover_request(bytes: &[u8]) -> Result<RecoverRequest, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes the report of a forced reconfiguration.
-///
-/// # Errors
-/// If it is malformed, too long, or lists too many nodes.
-pub fn decode_recover_reply(bytes: &[u8]) -> Result<RecoverReply, DecodeError> {
-    limit("bytes", bytes.len(), RECOVER_BYTES_MAX)?;
-    let reply: RecoverReply = decode(bytes)?;
-    no_more("members", reply.members.len(), MEMBERS_MAX)?;
-    let forced = match &reply.outcome {
-        RecoverOutcome::Possible(forced)
-        | RecoverOutcome::Done(forced)
-        | RecoverOutcome::Unsettled(forced) => forced.keepers.len(),
-        RecoverOutcome::Refused(_) | RecoverOutcome::Interrupted(_) | RecoverOutcome::Unknown => 0,
-    };
-    no_more("keepers", reply.keepers.len().max(forced), VOTERS_MAX)?;
-    Ok(reply)
-}
-
-/// Longest report of a forced reconfiguration in bytes. It has an entry for every node.
-pub const RECOVER_BYTES_MAX: usize = 32 << 20;
-
-/// Decodes a bucket command.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_bucket_request(bytes: &[u8]) -> Result<BucketRequest, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes the reply to a bucket command.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_bucket_reply(bytes: &[u8]) -> Result<BucketReply, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes a membership command.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_member_request(bytes: &[u8]) -> Result<MemberRequest, DecodeError> {
-    limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    decode(bytes)
-}
-
-/// Decodes the reply to a membership command.
-///
-/// # Errors
-/// If it is malformed or too long.
-pub fn decode_member_reply(bytes: &[u8]) -> Result<MemberReply, DecodeError> {
     limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
     decode(bytes)
 }

@@ -1,9 +1,5 @@
 //! An operator's permission for nodes without data to found a cluster.
 
-/// A `POST` with an empty body permits a founding for as long as the request is open. The node
-/// holds it for a moment, and then refuses it with the reason for which it still waits.
-pub const PERMIT_PATH: &str = "/v1/found";
-
 /// Part of every refusal of a node that has no data. Clients recognise such a node by this text,
 /// because older ones cannot decode a new kind of failure.
 pub const AWAITED: &str = "has no data, and waits to join or found the cluster";

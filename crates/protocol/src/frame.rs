@@ -7,7 +7,7 @@ use crate::codec::DecodeError;
 use bytes::{Buf, BufMut};
 
 /// The path of the `GET` request that upgrades a connection.
-pub const PATH: &str = "/v1/frames";
+pub const PATH: &str = crate::route::Endpoint::Frames.path();
 /// The value of that request's `Upgrade` header.
 pub const PROTOCOL: &str = "annulet-frames/1";
 /// The length of an encoded [`Header`].

@@ -29,6 +29,7 @@
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges; [`disk`]: the disk space that it may use
 //! - [`hints`], [`status`], [`workers`]: a node's reports on its hints, status and workers
+//! - [`route`]: the HTTPS routes, with their roles and messages
 //! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -66,6 +67,7 @@ pub mod regions;
 pub mod register;
 pub mod repair;
 pub mod revocation;
+pub mod route;
 pub mod scan;
 pub mod session;
 pub mod siblings;

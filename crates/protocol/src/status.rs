@@ -7,6 +7,7 @@ use crate::ids::NodeId;
 use crate::limits::{JOINT_MAX, REGIONS_MAX};
 use crate::message::is_false;
 use crate::names::named;
+use crate::route::Message;
 use crate::survey::NAMED_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -60,20 +61,82 @@ pub struct StatusReply {
     pub health: Option<NodeHealth>,
 }
 
-impl StatusReply {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+impl Message for StatusReply {
+    fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         #[derive(Deserialize)]
         struct Rest {
             health: Option<NodeHealth>,
         }
         // Two passes, because deserializing a flattened struct buffers its lists without a bound.
-        let report = codec::decode_status(bytes)?;
+        let report = StatusReport::decode(bytes)?;
         let Rest { health } = codec::decode(bytes)?;
         Ok(Self { report, health })
+    }
+}
+
+named! {
+    /// Whether a node serves: the body of `GET /readyz`, without its newline.
+    pub enum Readiness {
+        /// It serves.
+        Ready = "ready",
+        /// It serves, except for the ranges that it is recovering.
+        Recovering = "ready, recovering",
+        /// It serves, but takes no new values.
+        DiskFull = "ready, disk full",
+        /// It serves, but takes no new partitions.
+        DiskFilling = "ready, disk filling",
+        /// It is catching up with its peers.
+        Starting = "starting",
+        /// It is not a member in its own view.
+        NoMember = "no member",
+        /// It is getting its data from other replicas.
+        Rebuilding = "recovering",
+        /// It is shutting down.
+        Stopping = "stopping",
+        /// Its disk does not respond.
+        Stuck = "disk does not answer",
+    }
+}
+
+impl Readiness {
+    /// Parses the body of a response.
+    pub fn of(body: &[u8]) -> Option<Self> {
+        str::from_utf8(body).ok()?.trim_end().parse().ok()
+    }
+
+    /// Whether the node serves.
+    pub fn is_ready(self) -> bool {
+        matches!(self.state(), "up" | "full")
+    }
+
+    /// The node's state in the cluster's status.
+    pub fn state(self) -> &'static str {
+        match self {
+            Self::Ready | Self::Recovering | Self::DiskFilling => "up",
+            Self::DiskFull => "full",
+            Self::Starting | Self::NoMember | Self::Rebuilding => "starting",
+            Self::Stopping | Self::Stuck => "stopping",
+        }
+    }
+
+    /// What the node does not do, and why.
+    pub fn reason(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Ready | Self::Recovering => return None,
+            Self::DiskFull => "its disk is full: it accepts deletes but no new values",
+            Self::DiskFilling => {
+                "its disk is filling up: no data is rebalanced to it until space is freed"
+            }
+            Self::Starting => "the node is starting and catching up with its peers",
+            Self::NoMember => "the node is not a member in its own view, as before it has joined",
+            Self::Rebuilding => "the node is recovering its data from other replicas",
+            Self::Stopping => "the node is shutting down",
+            Self::Stuck => "its disk is not responding",
+        })
     }
 }
 
@@ -176,15 +239,6 @@ impl CompactReply {
     /// The number of bytes by which the store shrank.
     pub fn bytes_freed(&self) -> u64 {
         self.bytes_before.saturating_sub(self.bytes_after)
-    }
-
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed.
-    #[doc(hidden)]
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::decode(bytes)
     }
 }
 

@@ -7,15 +7,13 @@ use crate::auto_remove::Hold;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
+use crate::limits::REGIONS_MAX;
 use crate::limits::{BUCKETS_MAX, JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX};
-use crate::limits::{REGIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use crate::metadata::CopiesOver;
 use crate::names::{named, tagged};
 use crate::status::{NodeHealth, RegionBacklog};
 use serde::{Deserialize, Serialize};
 
-/// The longest reply, in bytes.
-pub const REPLY_BYTES_MAX: usize = 32 << 20;
 /// The most zones in a summary. The first ones by name are kept.
 pub const ZONES_MAX: usize = 8_192;
 /// The most reports of silence in a summary. Those about the lowest node ids are kept.
@@ -280,34 +278,12 @@ named! {
     else Other
 }
 
-impl SurveyRequest {
-    /// Decodes a request.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-        let request: Self = codec::decode(bytes)?;
-        if let Topic::Copies(list) = &request.topic {
-            codec::no_more("nodes", list.nodes.len(), MEMBERS_MAX)?;
-        }
-        Ok(request)
-    }
-}
-
 impl SurveyReply {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
-        let reply: Self = codec::decode(bytes)?;
-        reply.summary.check()?;
-        codec::no_more("nodes", reply.copies.len(), MEMBERS_MAX)?;
-        let longest = reply.copies.iter().map(|one| one.copies.over.len()).max();
-        codec::no_more("copies", longest.unwrap_or(0), JOINT_MAX)?;
-        Ok(reply)
+    pub(crate) fn check(&self) -> Result<(), DecodeError> {
+        self.summary.check()?;
+        codec::no_more("nodes", self.copies.len(), MEMBERS_MAX)?;
+        let longest = self.copies.iter().map(|one| one.copies.over.len()).max();
+        codec::no_more("copies", longest.unwrap_or(0), JOINT_MAX)
     }
 
     /// Adds the reply of other nodes.
@@ -318,18 +294,6 @@ impl SurveyReply {
 }
 
 impl ClusterSummary {
-    /// Decodes a summary.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    #[doc(hidden)]
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
-        let summary: Self = codec::decode(bytes)?;
-        summary.check()?;
-        Ok(summary)
-    }
-
     /// Whether a node did not answer.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
         self.unreachable.binary_search(&node).is_ok()
@@ -402,7 +366,7 @@ impl ClusterSummary {
         self.zones.truncate(ZONES_MAX);
     }
 
-    fn check(&self) -> Result<(), DecodeError> {
+    pub(crate) fn check(&self) -> Result<(), DecodeError> {
         codec::no_more("nodes", self.unreachable.len(), MEMBERS_MAX)?;
         codec::no_more("zones", self.zones.len(), ZONES_MAX)?;
         codec::no_more("silences", self.silences.len(), SILENCES_MAX)?;
@@ -477,6 +441,7 @@ fn check_groups<K>(groups: &[NodeGroup<K>]) -> Result<(), DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::route::Message;
 
     fn reply_of(id: u64) -> SurveyReply {
         let zone = ZoneSummary {

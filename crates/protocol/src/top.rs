@@ -1,9 +1,7 @@
 //! The reply of `GET /v1/top`: the load, and the hottest and largest keys, in one node's sample.
 
 use crate::bounded;
-use crate::codec::{self, DecodeError};
 use crate::ids::NodeId;
-use crate::limits::{KEY_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -99,22 +97,5 @@ impl RequestLoad {
     pub fn cost(&self) -> u64 {
         let operations = self.reads.saturating_add(self.writes);
         operations.saturating_mul(OPERATION_BYTES).max(self.bytes)
-    }
-}
-
-impl TopKeys {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let most = 3 * KEYS_MAX * (KEY_BYTES_MAX + 4 * NAME_CHARS_MAX) + REQUEST_OVERHEAD_BYTES;
-        codec::limit("bytes", bytes.len(), most)?;
-        let top: Self = codec::decode(bytes)?;
-        codec::no_more("keys", top.hottest.len().max(top.largest.len()), KEYS_MAX)?;
-        let names = top.buckets.len().max(top.certificates.len());
-        codec::no_more("names", names, KEYS_MAX)?;
-        codec::no_more("groups", top.groups.len(), KEYS_MAX)?;
-        Ok(top)
     }
 }

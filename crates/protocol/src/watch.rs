@@ -3,7 +3,6 @@
 //! A notice is only a reason to read. It carries a key's hash, and never a value or a version.
 
 use crate::bounded;
-use crate::codec::{self, DecodeError};
 use crate::hash::KeyId;
 use crate::ids::{ClusterId, NodeId};
 use crate::message::is_false;
@@ -18,7 +17,7 @@ pub const WAIT_MS_MAX: u32 = 10_000;
 /// The longest poll.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The longest reply.
-const REPLY_BYTES_MAX: usize = 10 * CHANGES_MAX;
+pub(crate) const REPLY_BYTES_MAX: usize = 10 * CHANGES_MAX;
 
 /// A position in a node's change log of one bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,30 +72,4 @@ pub struct Notices {
     /// The log does not reach back to the poll's cursor, so any key may have changed.
     #[serde(default, skip_serializing_if = "is_false")]
     pub reset: bool,
-}
-
-impl ChangePoll {
-    /// Decodes a request body.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), MESSAGE_BYTES_MAX)?;
-        let poll: Self = codec::decode(bytes)?;
-        codec::no_more("keys", poll.keys.len(), KEYS_MAX)?;
-        Ok(poll)
-    }
-}
-
-impl Notices {
-    /// Decodes a response body.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
-        let notices: Self = codec::decode(bytes)?;
-        codec::no_more("keys", notices.keys.len(), CHANGES_MAX)?;
-        Ok(notices)
-    }
 }

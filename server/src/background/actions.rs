@@ -10,19 +10,18 @@ use crate::peers::link::Reuse;
 use crate::peers::request::ask_under;
 use crate::state::State;
 use crate::storage::ErasureStep;
-use annulet_protocol::codec;
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::route::Reads;
 use annulet_replica::fair::{Flow, Priority};
 use annulet_replica::repair::maintenance::Maintenance;
 use annulet_replica::rules::{Mutation, Task};
-use annulet_replica::size_limit::recency::{self, MESSAGE_BYTES_MAX};
+use annulet_replica::size_limit::recency;
 use annulet_replica::workers::{Action, Lane, Outcome, Request};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-const READS_PATH: &str = "/v1/peer/reads";
 /// It exceeds the wait of eviction, so that connecting to a distant replica can finish.
 const READS_TIMEOUT: Duration = Duration::from_secs(2);
 const STOPPING: &str = "the node is stopping";
@@ -127,11 +126,12 @@ async fn erase(state: &Arc<State>, position: Bytes) -> Ended {
 
 async fn ask_reads(state: &State, peer: NodeId, keys: &[KeyId]) -> Ended {
     let view = state.view();
-    let message = (READS_PATH, codec::encode(&recency::question(keys)));
-    let limits = (READS_TIMEOUT, MESSAGE_BYTES_MAX);
-    let body = state.links.post(&view, peer, message, limits, Reuse::Brief);
-    let failed = |why| format!("node {peer} did not report its reads: {why}");
-    let ages = codec::decode_bytes(&body.await.map_err(failed)?).unwrap_or_default();
+    let (question, limits) = (recency::question(keys), (READS_TIMEOUT, Reuse::Brief));
+    let ages = state
+        .links
+        .ask::<Reads>(&view, peer, &question, limits)
+        .await;
+    let ages = ages.map_err(|why| format!("node {peer} did not report its reads: {why}"))?;
     let now_ms = state.pipeline.clock().now_ms();
     Ok(Outcome::Reads(recency::reads(keys, &ages, now_ms)))
 }

@@ -1,7 +1,7 @@
 //! Bulk transfers of the workers, and their limit between regions.
 
 use crate::clock;
-use crate::peers::request::{PATH, answer_locally, answers, request};
+use crate::peers::request::{answer_locally, answers, request};
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
@@ -52,7 +52,7 @@ pub(super) async fn transfer(
     }
     let in_proxy = Duration::from_secs_f64(sent_bytes.min(PROXY_BYTES_MAX) as f64 / PROXY_RATE);
     let limits = (stall + in_proxy, answer_bytes_max);
-    let body = state.links.transfer(view, replica, PATH, message, limits);
+    let body = state.links.transfer(view, replica, message, limits);
     let body = body.await?;
     let bytes = (sent_bytes + body.len()) as u64;
     if is_far {

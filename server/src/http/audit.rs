@@ -7,15 +7,16 @@ mod commands;
 
 pub(super) use commands::Command;
 
-use super::body::{self, Arriving};
-use super::respond::{self, Refused, Response, refusal};
-use super::{Connection, Endpoint, Origin};
+use super::body::Arriving;
+use super::respond::{Refused, invalid};
+use super::route::receive;
+use super::{Connection, Origin};
 use crate::clock;
 use crate::tls::role::Caller;
-use annulet_protocol::codec;
-use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
-use annulet_protocol::message::FailureKind;
-use http::{Request, StatusCode, Uri};
+use annulet_protocol::members::MemberRequest;
+use annulet_protocol::metadata::BucketRequest;
+use annulet_protocol::route::{Clearing, Endpoint};
+use http::Request;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -109,17 +110,18 @@ pub(super) async fn refused(
     };
     let mut command = None;
     if !is_stranger && matches!(endpoint, Endpoint::Buckets | Endpoint::Members) {
-        let body = body::message(state, request, REQUEST_OVERHEAD_BYTES);
-        if let Ok(Ok((body, _share))) = tokio::time::timeout(BODY_WAIT, body).await {
-            let view = state.view();
-            let of_bucket = codec::decode_bucket_request(&body).ok();
-            let of_bucket = of_bucket.filter(|_| endpoint == Endpoint::Buckets);
-            command =
-                (of_bucket.map(|request| Command::of_bucket(request.command))).or_else(|| {
-                    let request = codec::decode_member_request(&body).ok()?;
-                    Some(Command::of_member(&view, &request.command))
-                });
-        }
+        let reading = async {
+            if endpoint == Endpoint::Buckets {
+                let (change, _) = receive::<BucketRequest>(state, request).await.ok()?;
+                return Some(Command::of_bucket(change.command));
+            }
+            let (change, _) = receive::<MemberRequest>(state, request).await.ok()?;
+            Some(Command::of_member(&state.view(), &change.command))
+        };
+        command = tokio::time::timeout(BODY_WAIT, reading)
+            .await
+            .ok()
+            .flatten();
     }
     let command = command.unwrap_or_else(|| Command::named(endpoint.name()));
     let why = Some(refused.message());
@@ -127,31 +129,20 @@ pub(super) async fn refused(
 }
 
 /// Logs a client's notice that it is about to delete many keys.
-pub(super) fn clearing(connection: &Connection, uri: &Uri) -> Result<Response, Refused> {
-    let (state, origin) = (&connection.state, &connection.origin);
-    let mut parts = uri.query().unwrap_or_default().split('&');
-    let has_prefix = parts.clone().any(|part| part == "prefix=true");
-    let number = parts.find_map(|part| part.strip_prefix("bucket=")?.parse().ok());
-    let view = state.view();
-    let Some(bucket) = number.and_then(|number| view.bucket(number)) else {
-        let why = "`bucket` must be the number of a bucket";
-        return Err(refusal(
-            StatusCode::BAD_REQUEST,
-            FailureKind::InvalidInput,
-            why,
-        ));
-    };
-    if let Some(suppressed) = connection
-        .shared
-        .audit
-        .admit(Kind::Notice, clock::mono_ms())
-    {
-        let name = if has_prefix { "delete-prefix" } else { "clear" };
+pub(super) async fn clearing(connection: &Connection, notice: Clearing) -> Result<(), Refused> {
+    let (view, limiter) = (connection.state.view(), &connection.shared.audit);
+    let bucket = view.bucket(notice.bucket);
+    let bucket = bucket.ok_or_else(|| invalid("`bucket` must be the number of a bucket"))?;
+    if let Some(suppressed) = limiter.admit(Kind::Notice, clock::mono_ms()) {
+        let name = if notice.has_prefix {
+            "delete-prefix"
+        } else {
+            "clear"
+        };
         let command = Command::named(name).with_bucket(&bucket.name);
-        log(&command, origin, "started", None, suppressed);
+        log(&command, &connection.origin, "started", None, suppressed);
     }
-    let body = codec::encode(&()).into();
-    Ok(respond::of(StatusCode::OK, codec::CONTENT_TYPE, body))
+    Ok(())
 }
 
 /// Logs a failed TLS handshake.

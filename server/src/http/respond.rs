@@ -4,6 +4,7 @@ use crate::budget::Share;
 use annulet_protocol::codec::{self, DecodeError};
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::message::{Failure, FailureKind};
+use annulet_protocol::status::Readiness;
 use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::{Method, StatusCode};
@@ -70,6 +71,20 @@ pub(crate) fn refusal(
     }
 }
 
+pub(crate) fn invalid(why: impl Into<String>) -> Refused {
+    refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why)
+}
+
+pub(crate) fn unavailable(why: impl Into<String>) -> Refused {
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    refusal(status, FailureKind::Unavailable, why)
+}
+
+pub(crate) fn internal(why: impl Into<String>) -> Refused {
+    let status = StatusCode::INTERNAL_SERVER_ERROR;
+    refusal(status, FailureKind::Internal, why)
+}
+
 /// A 503 that asks the client to retry shortly.
 pub(crate) fn overloaded(message: &str) -> Refused {
     let kind = FailureKind::Overloaded;
@@ -91,8 +106,8 @@ pub(crate) fn wrong_cluster(theirs: ClusterId, ours: ClusterId) -> Refused {
     )
 }
 
-pub(crate) fn wrong_method(allowed: impl Iterator<Item = Method>) -> Refused {
-    let allowed: Vec<_> = allowed.map(|method| method.to_string()).collect();
+pub(crate) fn wrong_method(allowed: impl Iterator<Item = &'static str>) -> Refused {
+    let allowed: Vec<_> = allowed.collect();
     let why = format!("this endpoint accepts only {}", allowed.join(" and "));
     Refused {
         allow: Some(allowed.join(", ")),
@@ -111,12 +126,19 @@ pub(crate) fn to_method(method: &Method, mut response: Response) -> Response {
     response
 }
 
-pub(crate) fn plain(status: StatusCode, text: &'static str) -> Response {
-    of(
-        status,
-        "text/plain; charset=utf-8",
-        Bytes::from_static(text.as_bytes()),
-    )
+/// A response of one line of text.
+pub(crate) fn plain(status: StatusCode, line: &str) -> Response {
+    let body = format!("{line}\n").into();
+    of(status, "text/plain; charset=utf-8", body)
+}
+
+pub(crate) fn readiness(readiness: Readiness) -> Response {
+    let status = if readiness.is_ready() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    plain(status, readiness.as_str())
 }
 
 pub(crate) fn of(status: StatusCode, content_type: &'static str, body: Bytes) -> Response {

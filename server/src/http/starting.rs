@@ -4,15 +4,16 @@
 //! It has its own thread, so that health checks pass while the node's threads wait for the disk.
 
 use super::accept::{ACCEPT_BACKOFF, ANONYMOUS_STREAMS, HEADER_BYTES_MAX};
-use super::respond::{self, Refused, Response, plain, refusal};
-use super::{Endpoint, admit, handshake};
+use super::respond::{self, Refused, Response, plain, unavailable};
+use super::{admit, handshake, roles};
+use crate::metadata::founding::Notice;
 use crate::metadata::founding::rules::StartupReport;
-use crate::metadata::founding::{self, Notice};
-use crate::tls::role::{Caller, Role};
+use crate::tls::role::Caller;
 use crate::tls::{ALPN_H2, Tls};
-use annulet_protocol::founding::{ADVICE, AWAITED, PERMIT_PATH};
+use annulet_protocol::founding::{ADVICE, AWAITED};
 use annulet_protocol::ids::ClusterId;
-use annulet_protocol::message::FailureKind;
+use annulet_protocol::route::Endpoint;
+use annulet_protocol::status::Readiness;
 use http::{Method, Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -142,29 +143,23 @@ async fn answer(
     method: &Method,
     path: &str,
 ) -> Result<Response, Refused> {
-    let unavailable = |why: String| {
-        refusal(
-            StatusCode::SERVICE_UNAVAILABLE,
-            FailureKind::Unavailable,
-            why,
-        )
-    };
-    if path == founding::PATH && method == Method::GET {
-        admit(caller, &[Role::Peer])?;
-        let text = toml::to_string(&notice.report());
-        let text = text.map_err(|error| unavailable(error.to_string()))?;
-        return Ok(respond::of(StatusCode::OK, "application/toml", text.into()));
-    }
-    match Endpoint::at(path) {
-        Some(Endpoint::Health) => return Ok(plain(StatusCode::OK, "ok\n")),
-        Some(Endpoint::Ready) => return Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n")),
-        Some(Endpoint::Heartbeat) if super::is_peer(caller) => notice.record_heartbeat(),
-        _ => {}
-    }
     let mut detail = ADVICE.to_owned();
-    if path == PERMIT_PATH && method == Method::POST {
-        admit(caller, &[Role::Admin, Role::Peer])?;
-        detail = notice.permit().await;
+    let admitted = |endpoint| roles(endpoint, false).map_or(Ok(()), |roles| admit(caller, roles));
+    match Endpoint::at(path) {
+        Some(Endpoint::Health) => return Ok(plain(StatusCode::OK, "ok")),
+        Some(Endpoint::Ready) => return Ok(respond::readiness(Readiness::Starting)),
+        Some(Endpoint::Hello) if super::is_peer(caller) => notice.record_heartbeat(),
+        Some(endpoint @ Endpoint::Founding) if method == endpoint.method() => {
+            admitted(endpoint)?;
+            let text = toml::to_string(&notice.report());
+            let text = text.map_err(|error| unavailable(error.to_string()))?;
+            return Ok(respond::of(StatusCode::OK, "application/toml", text.into()));
+        }
+        Some(endpoint @ Endpoint::Found) if method == endpoint.method() => {
+            admitted(endpoint)?;
+            detail = notice.permit().await;
+        }
+        _ => {}
     }
     Err(unavailable(match notice.report() {
         StartupReport::Empty(own) => format!("node `{}` {AWAITED}: {detail}", own.member.address),

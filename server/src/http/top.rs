@@ -1,18 +1,17 @@
 //! The endpoint that samples the load and the keys. Nothing is counted between samples.
 
-use super::respond::{self, Refused, Response, overloaded, refusal};
+use super::respond::{Refused, overloaded};
 use super::{Connection, Shared};
 use crate::background::in_store;
 use crate::storage::wrap::Plain;
 use crate::tls::role::Caller;
 use crate::{clock, random};
-use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::message::{FailureKind, Operation};
-use annulet_protocol::top::SAMPLE_MS_MAX;
+use annulet_protocol::message::Operation;
+use annulet_protocol::route::TopSample;
+use annulet_protocol::top::TopKeys;
 use annulet_protocol::view::View;
 use annulet_replica::top::{Calls, Sample, add_groups};
-use http::{StatusCode, Uri};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -72,19 +71,10 @@ impl Drop for Running {
     }
 }
 
-pub(super) async fn answer(connection: &Connection, uri: &Uri) -> Result<Response, Refused> {
-    let Connection { state, shared, .. } = connection;
-    let ms = uri
-        .query()
-        .and_then(|query| query.strip_prefix("ms=")?.parse().ok());
-    let Some(ms) = ms.filter(|ms| (1..=SAMPLE_MS_MAX).contains(ms)) else {
-        let why = format!("the query must be `ms=N`, with N from 1 to {SAMPLE_MS_MAX}");
-        return Err(refusal(
-            StatusCode::BAD_REQUEST,
-            FailureKind::InvalidInput,
-            why,
-        ));
-    };
+pub(super) async fn sample(
+    Connection { state, shared, .. }: &Connection,
+    TopSample { ms }: TopSample,
+) -> Result<TopKeys, Refused> {
     if shared.sampler.is_running.swap(true, Ordering::Relaxed) {
         return Err(overloaded("another sample of keys is running"));
     }
@@ -104,11 +94,7 @@ pub(super) async fn answer(connection: &Connection, uri: &Uri) -> Result<Respons
     let top = top
         .await
         .ok_or_else(|| overloaded("this node is shutting down"))?;
-    let mut top = top.map_err(|error| super::status::unread("the records", &error))?;
+    let mut top = top.map_err(|error| super::admin::unread("the records", &error))?;
     top.node = state.node;
-    Ok(respond::of(
-        StatusCode::OK,
-        codec::CONTENT_TYPE,
-        codec::encode(&top).into(),
-    ))
+    Ok(top)
 }

@@ -10,11 +10,13 @@ use crate::peers::link::Link;
 use crate::random;
 use crate::storage::identity::Claim;
 use crate::tls::{self, Tls};
-use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
+use annulet_protocol::codec;
 use annulet_protocol::features::{MINIMUM, SUPPORTED};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::VIEW_BYTES_MAX;
+use annulet_protocol::metadata::EpochId;
 use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::route::{Endpoint, Epochs};
 use annulet_protocol::view::View;
 use annulet_replica::metadata::LOOKED_BACK;
 use annulet_replica::metadata::open::earlier;
@@ -303,7 +305,7 @@ async fn fetch_view(
     tls: &Tls,
 ) -> Result<(View, Batch), String> {
     let mut link = Link::open_at(cluster, tls, seed, dial).await?;
-    let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
+    let body = link.get(Endpoint::View.path(), VIEW_BYTES_MAX).await?;
     let view = codec::decode_view(&body).map_err(|error| error.to_string())?;
     if view.cluster != cluster {
         return Err(format!("the node belongs to cluster {}", view.cluster));
@@ -336,9 +338,11 @@ async fn records_before(
 ) -> Result<(), String> {
     let mut after = view.epoch.saturating_sub(LOOKED_BACK);
     while after < view.epoch {
-        let path = format!("/v1/chain?after={after}");
-        let body = link.get(&path, METADATA_BYTES_MAX).await?;
-        let found = codec::decode_deltas(&body).map_err(|error| error.to_string())?;
+        let point = EpochId {
+            number: after,
+            ..EpochId::default()
+        };
+        let found = link.ask::<Epochs>(&point).await?;
         let Some(last) = found.records.last() else {
             break;
         };

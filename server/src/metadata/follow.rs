@@ -3,21 +3,19 @@
 
 use super::{answer, stop};
 use crate::clock;
-use crate::peers::link::{Call, Reuse};
+use crate::peers::link::Reuse;
 use crate::random;
 use crate::state::State;
 use crate::storage::wrap::Plain;
-use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Heartbeat, Request};
 use annulet_protocol::metadata::{
     Deltas, EpochId, MetadataAnswer, MetadataQuestion, Offer, number_of,
 };
+use annulet_protocol::route::Epochs;
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Relation;
 use annulet_ring::peers::gossip;
-use bytes::Bytes;
-use http::Method;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -227,14 +225,11 @@ fn ask_all(state: &Arc<State>, nodes: Vec<NodeId>) -> JoinSet<Result<(), String>
 pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String> {
     loop {
         let ours = newest(state).await?;
-        let EpochId {
-            generation,
-            number,
-            hash,
-        } = ours;
-        let path = format!("/v1/chain?after={number}&hash={hash}&generation={generation}");
-        let body = get(state, node, &path).await?;
-        let found = codec::decode_deltas(&body).map_err(|error| error.to_string())?;
+        let (view, limits) = (state.view(), (FETCH_TIMEOUT, Reuse::Lasting));
+        let found = state
+            .links
+            .ask::<Epochs>(&view, node, &ours, limits)
+            .await?;
         let Deltas {
             cluster,
             newest,
@@ -280,18 +275,4 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
 async fn newest(state: &Arc<State>) -> Result<EpochId, String> {
     let newest = super::read_log(state, |log, _| Ok(log.newest())).await;
     newest.map_err(|error| error.to_string())
-}
-
-/// Gets a member's reply to a request about its log.
-async fn get(state: &State, node: NodeId, path: &str) -> Result<Bytes, String> {
-    let view = state.view();
-    let call = Call {
-        method: Method::GET,
-        path,
-        body: &mut Bytes::new,
-        limits: (FETCH_TIMEOUT, METADATA_BYTES_MAX),
-        reuse: Reuse::Lasting,
-    };
-    let address = state.links.address(&view, node)?;
-    state.links.call(view.cluster, &address, call).await
 }

@@ -13,6 +13,7 @@ use crate::tls::Tls;
 use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::founding::{ADVICE, AWAITED};
 use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::route::Endpoint;
 use annulet_protocol::view::View;
 use annulet_replica::storage::Batch;
 use futures_util::future::join_all;
@@ -20,9 +21,6 @@ use rules::{Answer, Candidate, Decision, Founding, StartupReport};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
-
-/// The route at which a starting node serves its [`StartupReport`]. A running node lacks it.
-pub(crate) const PATH: &str = "/v1/peer/founding";
 
 /// What a starting node tells its peers and its operator.
 #[derive(Debug, Default)]
@@ -131,7 +129,8 @@ fn candidate(config: &Config, node: NodeId) -> Candidate {
 async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
     let asked = async {
         let mut link = Link::open(cluster, tls, address).await?;
-        let Some(body) = link.get_unless_refused(PATH, REPORT_BYTES_MAX).await? else {
+        let path = Endpoint::Founding.path();
+        let Some(body) = link.get_unless_refused(path, REPORT_BYTES_MAX).await? else {
             return Ok(Answer::Running);
         };
         let report = toml::from_slice(&body).map_err(|error| error.message().to_owned());

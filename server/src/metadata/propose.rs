@@ -11,13 +11,13 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::bucket_settings::BucketAction;
-use annulet_protocol::codec::{self, METADATA_BYTES_MAX};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
     BucketChange, BucketReply, BucketRequest, Copies, EpochId, EpochRecord, MetadataAnswer,
     MetadataQuestion, MetadataRequest, Offer,
 };
+use annulet_protocol::route::Propose;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
@@ -474,16 +474,10 @@ pub(super) async fn ask_over(
         cluster: view.cluster,
         question,
     };
-    let message = ("/v1/peer/chain", codec::encode(&request));
-    let limits = (QUESTION_TIMEOUT, METADATA_BYTES_MAX);
-    let body = state
+    let limits = (QUESTION_TIMEOUT, reuse);
+    let reply = state
         .links
-        .post(&view, node, message, limits, reuse)
+        .ask::<Propose>(&view, node, &request, limits)
         .await?;
-    let reply = codec::decode_metadata_reply(&body).map_err(|error| error.to_string())?;
-    if reply.node == node {
-        Ok(reply.answer)
-    } else {
-        Err(format!("a different node replied: {}", reply.node))
-    }
+    Ok(reply.answer)
 }

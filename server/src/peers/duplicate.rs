@@ -4,16 +4,14 @@
 //! first asks its registered address. Until it knows that it can be reached, it neither ages its
 //! store nor reports the age.
 
-use super::link::{Call, Reuse};
-use super::{HEARTBEAT_PATH, HEARTBEAT_TIMEOUT, bare_heartbeat};
+use super::link::Reuse;
+use super::{bare_heartbeat, heartbeat_at};
 use crate::metadata::Ended;
 use crate::metadata::membership::end;
 use crate::pipeline::Failed;
 use crate::state::State;
-use annulet_protocol::codec;
-use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::Heartbeat;
-use http::Method;
+use annulet_protocol::route::Message;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -80,17 +78,8 @@ pub(super) async fn check_sought(state: &State) -> Result<(), Failed> {
 /// # Errors
 /// As [`check`].
 pub(super) async fn check_at(state: &State, address: &str) -> Result<bool, Failed> {
-    let call = Call {
-        method: Method::POST,
-        path: HEARTBEAT_PATH,
-        body: &mut || bare_heartbeat(state, state.node).into(),
-        limits: (HEARTBEAT_TIMEOUT, REQUEST_OVERHEAD_BYTES),
-        reuse: Reuse::Brief,
-    };
-    let body = state.links.call(state.view().cluster, address, call).await;
-    let theirs = body
-        .ok()
-        .and_then(|body| codec::decode_heartbeat(&body).ok());
+    let ours = || bare_heartbeat(state, state.node).encode();
+    let theirs = heartbeat_at(state, address, Reuse::Brief, ours).await.ok();
     let Some(theirs) = theirs.filter(|theirs| theirs.node == state.node) else {
         return Ok(false);
     };

@@ -9,9 +9,10 @@ use crate::{clock, descriptors, net};
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::revocation::CertificateId;
+use annulet_protocol::route::{Endpoint, Message, Route};
 use annulet_protocol::view::View;
 use bytes::Bytes;
-use http::{Method, Request, header};
+use http::{Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -78,7 +79,7 @@ struct Pool {
 
 /// A request. Its body is made once the connection is open, and again for a second attempt.
 pub(crate) struct Call<'a> {
-    pub(crate) method: Method,
+    pub(crate) method: &'static str,
     pub(crate) path: &'a str,
     pub(crate) body: &'a mut (dyn FnMut() -> Bytes + Send),
     /// The time for the whole request, and the longest reply in bytes.
@@ -97,37 +98,39 @@ impl Links {
         }
     }
 
-    /// Posts a message to a member and returns the reply's body. The message may arrive twice.
+    /// Sends a member the request of a route. The request may arrive twice.
     ///
     /// # Errors
-    /// If the node is not a member, refuses, or does not answer in time.
-    pub(crate) async fn post(
+    /// If the node is not a member, refuses, or does not answer in time, or another one answers.
+    pub(crate) async fn ask<R: Route>(
         &self,
         view: &View,
         to: NodeId,
-        request: (&str, Vec<u8>),
-        limits: (Duration, usize),
-        reuse: Reuse,
-    ) -> Result<Bytes, String> {
-        let (path, message) = request;
-        let message = Bytes::from(message);
+        request: &R::Request,
+        (limit, reuse): (Duration, Reuse),
+    ) -> Result<R::Reply, String> {
+        let (path, body) = R::encode(request);
         let call = Call {
-            method: Method::POST,
-            path,
-            body: &mut || message.clone(),
-            limits,
+            method: R::ENDPOINT.method(),
+            path: &path,
+            body: &mut || body.clone(),
+            limits: (limit, R::Reply::BYTES_MAX),
             reuse,
         };
-        self.call(view.cluster, &self.address(view, to)?, call)
-            .await
+        let address = self.address(view, to)?;
+        let reply: R::Reply = decoded(&self.call(view.cluster, &address, call).await?)?;
+        match reply.node().filter(|node| *node != to) {
+            Some(other) => Err(format!("a different node replied: {other}")),
+            None => Ok(reply),
+        }
     }
 
     pub(crate) fn tls(&self) -> &Tls {
         &self.tls
     }
 
-    /// Like [`Self::post`], but it takes as long as the link needs: the time in `limits` is that
-    /// for which no byte may move.
+    /// Sends operations, and takes as long as the link needs: the time in `limits` is that for
+    /// which no byte may move.
     ///
     /// # Errors
     /// If the node is not a member, refuses, or stalls.
@@ -135,7 +138,6 @@ impl Links {
         &self,
         view: &View,
         to: NodeId,
-        path: &str,
         message: Vec<u8>,
         limits: (Duration, usize),
     ) -> Result<Bytes, String> {
@@ -145,8 +147,8 @@ impl Links {
         let message = Bytes::from(message);
         let address = self.address(view, to)?;
         let call = Call {
-            method: Method::POST,
-            path,
+            method: Endpoint::Ops.method(),
+            path: Endpoint::Ops.path(),
             body: &mut || message.clone(),
             limits,
             reuse: Reuse::Brief,
@@ -195,7 +197,7 @@ impl Links {
         let meter = link.meter.clone();
         let (stall, most) = call.limits;
         tokio::select! {
-            answer = link.ask(call.method.clone(), call.path, (call.body)(), most) => {
+            answer = link.send(call.method, call.path, (call.body)(), most) => {
                 answer.map(Some)
             }
             () = meter.stalled(stall) => Ok(None),
@@ -232,6 +234,11 @@ impl Links {
         }
         answer
     }
+}
+
+/// Decodes a peer's reply.
+pub(crate) fn decoded<M: Message>(body: &[u8]) -> Result<M, String> {
+    M::decode(body).map_err(|error| error.to_string())
 }
 
 impl Pool {
@@ -347,12 +354,22 @@ impl Link {
         })
     }
 
+    /// Sends the request of a route.
+    ///
+    /// # Errors
+    /// As [`Self::get`].
+    pub(crate) async fn ask<R: Route>(&mut self, request: &R::Request) -> Result<R::Reply, String> {
+        let (path, body) = R::encode(request);
+        let sent = self.send(R::ENDPOINT.method(), &path, body, R::Reply::BYTES_MAX);
+        decoded(&sent.await??)
+    }
+
     /// Gets a body of at most `most` bytes.
     ///
     /// # Errors
     /// If the request fails or is refused. The connection may then be unusable.
     pub(crate) async fn get(&mut self, path: &str, most: usize) -> Result<Bytes, String> {
-        self.ask(Method::GET, path, Bytes::new(), most).await?
+        self.send("GET", path, Bytes::new(), most).await?
     }
 
     /// As [`Self::get`], but `None` if the peer answers with an error status.
@@ -364,13 +381,13 @@ impl Link {
         path: &str,
         most: usize,
     ) -> Result<Option<Bytes>, String> {
-        Ok(self.ask(Method::GET, path, Bytes::new(), most).await?.ok())
+        Ok(self.send("GET", path, Bytes::new(), most).await?.ok())
     }
 
     /// Fails if no answer comes.
-    async fn ask(
+    async fn send(
         &mut self,
-        method: Method,
+        method: &str,
         path: &str,
         body: Bytes,
         most: usize,
@@ -481,7 +498,7 @@ mod tests {
 
     async fn call(links: &Links, address: &str, reuse: Reuse) -> Result<Bytes, String> {
         let call = Call {
-            method: Method::POST,
+            method: "POST",
             path: "/",
             body: &mut Bytes::new,
             limits: (crate::support::TIMEOUT, 1),

@@ -7,9 +7,8 @@
 use super::link::{Link, Reuse};
 use super::{HEARTBEAT_TIMEOUT, Peer, send_heartbeat};
 use crate::state::State;
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
+use annulet_protocol::route::{Empty, Status};
 use annulet_protocol::view::View;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -88,9 +87,7 @@ pub(super) async fn seek(state: &Arc<State>) {
 async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
     let view = state.view();
     let mut link = Link::open(view.cluster, &state.links.tls, address).await?;
-    let body = link.get("/v1/status", REQUEST_OVERHEAD_BYTES).await?;
-    let status = codec::decode_status(&body).map_err(|error| error.to_string())?;
-    let node = status.node;
+    let node = link.ask::<Status>(&Empty).await?.report.node;
     let Some(member) = view.member(node) else {
         return Ok(());
     };

@@ -1,16 +1,16 @@
 //! Sends operations to another node, or runs them on this one.
 
 use crate::clock;
-use crate::peers::link::Reuse;
+use crate::peers::link::{Call, Reuse};
 use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
+use annulet_protocol::route::Endpoint;
 use annulet_protocol::view::View;
+use bytes::Bytes;
 use std::time::Duration;
-
-pub(crate) const PATH: &str = "/v1/ops";
 
 /// Sends one operation, whose replicas were chosen in this epoch.
 pub(crate) async fn ask_one(
@@ -39,8 +39,16 @@ pub(crate) async fn ask_under(
     let view = &state.view();
     let count = operations.len();
     let message = codec::encode(&request(view, replica, epoch, operations, limits.0));
-    let links = &state.links;
-    let body = links.post(view, replica, (PATH, message), limits, Reuse::Brief);
+    let message = Bytes::from(message);
+    let call = Call {
+        method: Endpoint::Ops.method(),
+        path: Endpoint::Ops.path(),
+        body: &mut || message.clone(),
+        limits,
+        reuse: Reuse::Brief,
+    };
+    let address = state.links.address(view, replica)?;
+    let body = state.links.call(view.cluster, &address, call);
     answers(&body.await?, replica, count)
 }
 

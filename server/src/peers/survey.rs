@@ -3,14 +3,14 @@
 use super::link::Reuse;
 use crate::state::State;
 use crate::{background, clock, metadata};
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::DiskState;
 use annulet_protocol::metadata::{Copies, MetadataAnswer, MetadataQuestion};
 use annulet_protocol::repair::status::RepairLag;
+use annulet_protocol::route;
 use annulet_protocol::survey::{
-    ClusterSummary, NodeCopies, NodeGroup, NodeList, Problem, REPLY_BYTES_MAX, SurveyReply,
-    SurveyRequest, Topic, ZoneSummary,
+    ClusterSummary, NodeCopies, NodeGroup, NodeList, Problem, SurveyReply, SurveyRequest, Topic,
+    ZoneSummary,
 };
 use annulet_ring::peers::survey::{BUDGET_MS, Request, Survey, is_asked, whole_cluster};
 use annulet_ring::rebalance::auto_remove::is_removable;
@@ -23,26 +23,24 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-const PATH: &str = "/v1/peer/survey";
 /// The time that this node's own answer may take. It reads from the store.
 const OWN_ANSWER: Duration = Duration::from_secs(2);
 /// For this long, clients get the same summary again.
 const FRESH: Duration = Duration::from_millis(500);
 
-/// The latest summary for clients, encoded. It stays locked during a survey, so that concurrent
-/// callers share one.
+/// The latest summary for clients. It stays locked during a survey, so that concurrent callers
+/// share one.
 #[derive(Debug, Default)]
-pub(crate) struct Latest(Mutex<Option<(Instant, bytes::Bytes)>>);
+pub(crate) struct Latest(Mutex<Option<(Instant, ClusterSummary)>>);
 
-/// An encoded summary of the whole cluster, for a client.
-pub(crate) async fn shared_summary(state: &Arc<State>) -> bytes::Bytes {
+/// A summary of the whole cluster, for a client.
+pub(crate) async fn shared_summary(state: &Arc<State>) -> ClusterSummary {
     let mut latest = state.peers.summary.0.lock().await;
-    if let Some((_, encoded)) = latest.as_ref().filter(|(at, _)| clock::since(*at) < FRESH) {
-        return encoded.clone();
+    if let Some((_, fresh)) = latest.as_ref().filter(|(at, _)| clock::since(*at) < FRESH) {
+        return fresh.clone();
     }
-    let encoded = bytes::Bytes::from(codec::encode(&summary(state).await));
-    *latest = Some((clock::now(), encoded.clone()));
-    encoded
+    let summary = summary(state).await;
+    latest.insert((clock::now(), summary)).1.clone()
 }
 
 /// Surveys the whole cluster.
@@ -93,25 +91,25 @@ pub(crate) async fn run(state: &Arc<State>, topic: Topic, budget_ms: u64) -> Sur
 
 async fn send(state: &State, request: Request) -> (Request, Option<SurveyReply>) {
     let view = state.view();
-    let message = codec::encode(&SurveyRequest {
+    let message = SurveyRequest {
         cluster: view.cluster,
         to: request.to,
         budget_ms: request.budget_ms as u32,
         topic: request.topic.clone(),
-    });
-    let limits = (Duration::from_millis(request.timeout_ms), REPLY_BYTES_MAX);
+    };
     let reuse = if request.is_delegated() {
         Reuse::Never
     } else {
         Reuse::Brief
     };
-    let links = &state.links;
-    let body = links.post(&view, request.to, (PATH, message), limits, reuse);
-    let reply = body.await.and_then(|body| {
-        let decoded = SurveyReply::decode(&body);
-        decoded.map_err(|error| error.to_string())
-    });
-    let peer = request.to;
+    let (peer, limits) = (
+        request.to,
+        (Duration::from_millis(request.timeout_ms), reuse),
+    );
+    let reply = state
+        .links
+        .ask::<route::Survey>(&view, peer, &message, limits)
+        .await;
     let reply = reply.inspect_err(|why| tracing::debug!(%peer, %why, "a survey request failed"));
     (request, reply.ok())
 }

@@ -11,6 +11,7 @@ use annulet_protocol::codec;
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::FailureKind;
 use annulet_protocol::metadata::{BucketCommand, MetadataQuestion, Offer};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::status::StatusReply;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};

@@ -2,12 +2,12 @@
 
 use crate::support::many::Many;
 use crate::support::{BUCKET, Caller, eventually, get, now_ms, value};
-use annulet_protocol::codec;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Hint, Operation, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::timestamp::Stamp;
 use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
 use annulet_replica::storage::{Change, Family, Store};
@@ -43,7 +43,7 @@ fn write(record: &Record) -> Operation {
 }
 
 async fn hints(caller: &mut Caller) -> HintsReport {
-    codec::decode_hints(&caller.get("/v1/hints").await.body).unwrap()
+    HintsReport::decode(&caller.get("/v1/hints").await.body).unwrap()
 }
 
 /// Opens the store of a stopped node.

@@ -2,8 +2,9 @@
 
 use crate::support::many::Many;
 use crate::support::{Caller, eventually};
-use annulet_protocol::codec;
+use annulet_protocol::route::Message as _;
 use annulet_protocol::status::StopReason;
+use annulet_protocol::status::StopReply;
 use annulet_server::ServerError;
 use annulet_server::cluster_file::ClusterFile;
 
@@ -91,7 +92,7 @@ async fn peer_with_a_full_disk_makes_other_nodes_unsafe_to_stop() {
             .await
             .get("/v1/safe-to-stop")
             .await;
-        codec::decode_stop_reply(&got.body).unwrap().reasons
+        StopReply::decode(&got.body).unwrap().reasons
     };
     // The full node takes no writes, so stopping it costs no write availability.
     eventually(async || reasons(2).await.is_empty()).await;

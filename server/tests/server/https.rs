@@ -8,7 +8,9 @@ use crate::support::{
 use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::codec;
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind};
+use annulet_protocol::route::Message as _;
 use annulet_server::{Config, Server};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -571,7 +573,7 @@ async fn heartbeat_reply_includes_the_view_digest() {
     let mut peer = cluster.caller("peer").await;
     let mut hello = heartbeat(NODE);
     let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
-    let theirs = codec::decode_heartbeat(&got.body).unwrap();
+    let theirs = Heartbeat::decode(&got.body).unwrap();
     let view = peer.get("/v1/view").await;
     assert_eq!(theirs.view_digest, xxhash_rust::xxh3::xxh3_64(&view.body));
     assert!(theirs.time_ms.abs_diff(now_ms()) < 60_000);

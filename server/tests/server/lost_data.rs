@@ -6,6 +6,7 @@ use crate::support::{Caller, TIMEOUT, eventually, get, heartbeat, put, request, 
 use annulet_protocol::codec;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Heartbeat, KnownStore, StoreMark};
+use annulet_protocol::route::Message as _;
 use annulet_replica::metadata::incarnation::Objection;
 use annulet_server::{Config, ServerError};
 use std::path::Path;
@@ -57,7 +58,7 @@ async fn heartbeat_reply(cluster: &Many, at: usize, to: usize) -> Heartbeat {
     let mut peer = cluster.caller(at, "peer").await;
     let encoded = codec::encode(&heartbeat(NodeId(to as u64)));
     let got = peer.post("/v1/peer/hello", encoded).await;
-    codec::decode_heartbeat(&got.body).unwrap()
+    Heartbeat::decode(&got.body).unwrap()
 }
 
 /// The age of another node's store, as the first node knows it.

@@ -9,8 +9,10 @@ use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetMember,
 };
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind, Request};
+use annulet_protocol::metadata::recovery::RecoverReply;
 use annulet_protocol::metadata::recovery::{RecoverOutcome, RecoverRequest};
 use annulet_protocol::rebalance::StreamRange;
+use annulet_protocol::route::Message as _;
 use annulet_protocol::view::{Member, MemberState, View};
 use tokio::sync::Mutex;
 
@@ -56,7 +58,7 @@ async fn view(caller: &mut Caller) -> View {
 async fn commit_change(caller: &mut Caller, body: Vec<u8>) -> MemberReply {
     let got = caller.post("/v1/members", body).await;
     assert_eq!(got.status, 200, "{:?}", got.failure());
-    codec::decode_member_reply(&got.body).unwrap()
+    MemberReply::decode(&got.body).unwrap()
 }
 
 async fn refused(caller: &mut Caller, body: Vec<u8>) -> (u16, FailureKind) {
@@ -267,7 +269,7 @@ async fn forced_reconfiguration_requires_an_admin_and_a_lost_majority() {
     );
     let asked = async |admin: &mut Caller, proceed| {
         let got = admin.post("/v1/recover", recovery(CLUSTER, proceed)).await;
-        codec::decode_recover_reply(&got.body).unwrap()
+        RecoverReply::decode(&got.body).unwrap()
     };
     for proceed in [false, true] {
         let reply = asked(&mut admin, proceed).await;

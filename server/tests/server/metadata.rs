@@ -14,6 +14,7 @@ use annulet_protocol::metadata::{
     BucketCommand, BucketReply, BucketRequest, DeleteBucket, Deltas, EpochId, EpochRecord,
     MetadataQuestion, MetadataRequest, Offer, SetBucket,
 };
+use annulet_protocol::route::Message as _;
 use annulet_protocol::view::View;
 use annulet_server::ServerError;
 use bytes::Bytes;
@@ -50,7 +51,7 @@ fn create(change: u8, name: &str) -> Vec<u8> {
 async fn commit_change(admin: &mut Caller, body: Vec<u8>) -> BucketReply {
     let got = admin.post("/v1/buckets", body).await;
     assert_eq!(got.status, 200, "{:?}", got.failure());
-    codec::decode_bucket_reply(&got.body).unwrap()
+    BucketReply::decode(&got.body).unwrap()
 }
 
 async fn refused(admin: &mut Caller, body: Vec<u8>) -> (u16, FailureKind) {
@@ -64,7 +65,7 @@ async fn view(caller: &mut Caller) -> View {
 
 async fn deltas(caller: &mut Caller, after: EpochId) -> Deltas {
     let path = format!("/v1/chain?after={}&hash={}", after.number, after.hash);
-    codec::decode_deltas(&caller.get(&path).await.body).unwrap()
+    Deltas::decode(&caller.get(&path).await.body).unwrap()
 }
 
 #[tokio::test]

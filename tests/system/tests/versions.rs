@@ -8,12 +8,26 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 use annulet_protocol::codec::{self, DecodeError, encode};
+use annulet_protocol::hints::HintsReport;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
+use annulet_protocol::members::MemberReply;
+use annulet_protocol::members::MemberRequest;
+use annulet_protocol::message::Heartbeat;
+use annulet_protocol::metadata::BucketReply;
+use annulet_protocol::metadata::BucketRequest;
+use annulet_protocol::metadata::Deltas;
 use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::metadata::MetadataReply;
+use annulet_protocol::metadata::MetadataRequest;
+use annulet_protocol::metadata::recovery::RecoverReply;
+use annulet_protocol::metadata::recovery::RecoverRequest;
 use annulet_protocol::repair::status::{FullRepair, RepairReport, RepairRequest};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::session::Token;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::status::CompactReply;
+use annulet_protocol::status::StatusReport;
+use annulet_protocol::status::StopReply;
 use annulet_protocol::survey::{ClusterSummary, SurveyReply, SurveyRequest};
 use annulet_protocol::top::TopKeys;
 use annulet_protocol::watch::{ChangePoll, Notices};
@@ -32,34 +46,26 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     }),
     ("reply", |bytes| again(codec::decode_reply(bytes))),
     ("failure", |bytes| again(codec::decode_failure(bytes))),
-    ("hello", |bytes| again(codec::decode_heartbeat(bytes))),
+    ("hello", |bytes| again(Heartbeat::decode(bytes))),
     ("view", |bytes| again(codec::decode_view(bytes))),
     ("chain_request", |bytes| {
-        again(codec::decode_metadata_request(bytes))
+        again(MetadataRequest::decode(bytes))
     }),
-    ("chain_reply", |bytes| {
-        again(codec::decode_metadata_reply(bytes))
-    }),
-    ("deltas", |bytes| again(codec::decode_deltas(bytes))),
+    ("chain_reply", |bytes| again(MetadataReply::decode(bytes))),
+    ("deltas", |bytes| again(Deltas::decode(bytes))),
     ("bucket_request", |bytes| {
-        again(codec::decode_bucket_request(bytes))
+        again(BucketRequest::decode(bytes))
     }),
-    ("bucket_reply", |bytes| {
-        again(codec::decode_bucket_reply(bytes))
-    }),
+    ("bucket_reply", |bytes| again(BucketReply::decode(bytes))),
     ("member_request", |bytes| {
-        again(codec::decode_member_request(bytes))
+        again(MemberRequest::decode(bytes))
     }),
-    ("member_reply", |bytes| {
-        again(codec::decode_member_reply(bytes))
-    }),
+    ("member_reply", |bytes| again(MemberReply::decode(bytes))),
     ("recover_request", |bytes| {
-        again(codec::decode_recover_request(bytes))
+        again(RecoverRequest::decode(bytes))
     }),
-    ("recover_reply", |bytes| {
-        again(codec::decode_recover_reply(bytes))
-    }),
-    ("hints_report", |bytes| again(codec::decode_hints(bytes))),
+    ("recover_reply", |bytes| again(RecoverReply::decode(bytes))),
+    ("hints_report", |bytes| again(HintsReport::decode(bytes))),
     ("quarantine_request", |bytes| {
         again(QuarantineRequest::decode(bytes))
     }),
@@ -69,8 +75,8 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     ("quarantine_reply", |bytes| {
         again(QuarantineReply::decode(bytes))
     }),
-    ("status_report", |bytes| again(codec::decode_status(bytes))),
-    ("stop_reply", |bytes| again(codec::decode_stop_reply(bytes))),
+    ("status_report", |bytes| again(StatusReport::decode(bytes))),
+    ("stop_reply", |bytes| again(StopReply::decode(bytes))),
     ("compact_reply", |bytes| again(CompactReply::decode(bytes))),
     ("repair_report", |bytes| again(RepairReport::decode(bytes))),
     ("repair_request", |bytes| {

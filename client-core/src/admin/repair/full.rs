@@ -1,12 +1,13 @@
 //! A full repair: starting it on every node, and following it to its end.
 
-use super::{ASKED_MAX, failed, invalid, members, report, within};
+use super::members;
+use crate::admin::ask::ASKED_MAX;
 use crate::client::Client;
 use crate::system::Clock;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::status::{FullRepair, RepairRequest};
+use annulet_protocol::route::{self, Empty, StartRepair};
 use annulet_protocol::view::Member;
 use futures_util::{StreamExt, stream};
 use std::time::Duration;
@@ -97,7 +98,7 @@ impl Client {
         }
         let view = self.connected_view().await;
         let asked = stream::iter(members(&view)).map(|member| async move {
-            let answer = within(START_MAX, self.ask_to_repair(&member, request)).await;
+            let answer = self.ask_to_repair(&member, request).await;
             (member, answer)
         });
         let answers: Vec<_> = asked.buffered(ASKED_MAX).collect().await;
@@ -118,12 +119,11 @@ impl Client {
     }
 
     async fn ask_to_repair(&self, member: &Member, request: RepairRequest) -> Result<FullRepair> {
-        let mut connection = self.connect_to(&member.address).await.map_err(failed)?;
+        let node = (member.id, member.address.as_str());
         // The report shows that this is the right node.
-        report(&mut connection, member.id).await?;
-        let body = codec::encode(&request).into();
-        let reply = connection.post("/v1/repair/start", body).await;
-        FullRepair::decode(&reply.map_err(failed)?).map_err(invalid)
+        self.ask_at::<route::Repair>(node, &Empty, START_MAX)
+            .await?;
+        self.ask_at::<StartRepair>(node, &request, START_MAX).await
     }
 }
 

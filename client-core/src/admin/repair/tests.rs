@@ -1,5 +1,6 @@
 use super::full::SILENT_MS_MAX;
 use super::*;
+use annulet_coordinator::{Error, ErrorKind};
 use annulet_protocol::repair::status::{BucketShare, FullRepair, PurgeDelayCause, RepairLag};
 
 fn member() -> Member {

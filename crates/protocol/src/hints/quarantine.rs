@@ -1,9 +1,7 @@
 //! The messages of `POST /v1/hints/quarantine`, which reads and discards quarantined hints.
 
 use crate::bounded;
-use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
-use crate::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use crate::record::{Record, Version};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -64,31 +62,4 @@ pub struct QuarantinedHint {
     /// The checksummed record, in a `siblings` bucket.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub siblings: Bytes,
-}
-
-impl QuarantineRequest {
-    /// Decodes a request.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-        let request: Self = codec::decode(bytes)?;
-        codec::no_more("hints", request.discard.len(), HINTS_MAX)?;
-        Ok(request)
-    }
-}
-
-impl QuarantineReply {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let most = codec::request_bytes_max(VALUE_BYTES_MAX) + REQUEST_OVERHEAD_BYTES;
-        codec::limit("bytes", bytes.len(), most)?;
-        let reply: Self = codec::decode(bytes)?;
-        codec::no_more("hints", reply.hints.len(), HINTS_MAX)?;
-        Ok(reply)
-    }
 }

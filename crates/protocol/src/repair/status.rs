@@ -1,12 +1,10 @@
 //! The repair status of a node, and the request that starts a full repair.
 
 use crate::bounded;
-use crate::codec::{self, DecodeError};
 use crate::ids::{ClusterId, NodeId};
-use crate::limits::{BUCKETS_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::limits::BUCKETS_MAX;
 use crate::names::named;
 use crate::workers::{WORKERS_MAX, WorkerStatus};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The most peers, and the most purge delays, that one report lists.
@@ -187,44 +185,4 @@ pub struct RepairRequest {
     /// The number of the only bucket to repair. `None`: all buckets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<u32>,
-}
-
-impl RepairReport {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or exceeds a limit.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let report: Self = decode(bytes)?;
-        codec::no_more("lags", report.lags.len(), LISTED_MAX)?;
-        codec::no_more("purge delays", report.purge_delays.len(), LISTED_MAX)?;
-        codec::no_more("workers", report.workers.len(), WORKERS_MAX)?;
-        codec::no_more("buckets", report.buckets.len(), BUCKETS_MAX)?;
-        Ok(report)
-    }
-}
-
-impl FullRepair {
-    /// Decodes a reply.
-    ///
-    /// # Errors
-    /// If it is malformed or too long.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode(bytes)
-    }
-}
-
-impl RepairRequest {
-    /// Decodes a request.
-    ///
-    /// # Errors
-    /// If it is malformed or too long.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        decode(bytes)
-    }
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    codec::limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
-    codec::decode(bytes)
 }

@@ -6,19 +6,21 @@
 use super::fixtures::{CLUSTER, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::codec::{
-    DecodeError, decode_failure, decode_heartbeat, decode_hints, decode_reply, decode_request,
-    decode_view, encode,
+    DecodeError, decode_failure, decode_reply, decode_request, decode_view, encode,
 };
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{DEPTH_MAX, OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::message::{
     Absent, Answer, Failure, FailureKind, Hint, Lacking, Load, Operation, Read, Refusal,
     RefusalKind, Reply, Request, RequestOf, Source, Touch, Write, Written,
 };
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::record::{Expiry, Head, Record, Version};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
@@ -367,7 +369,7 @@ fn reports_about_hints_never_change() {
     pin(
         "report about hints",
         &report(),
-        decode_hints,
+        HintsReport::decode,
         "86a46e6f646509a56279746573cd01f4a962797465735f6d6178cd03e8a77761697469\
              6e679182a56f776e657202a5636f756e7403a5617369646501ac61736964655f6c6973\
              7465649185a66275636b657401a36b6579c4036b6579a776657273696f6e83a5737461\
@@ -655,7 +657,7 @@ fn read_as_anything(bytes: &[u8]) {
     let _ = any_request(bytes);
     let _ = decode_reply(bytes);
     let _ = decode_failure(bytes);
-    let _ = decode_heartbeat(bytes);
+    let _ = Heartbeat::decode(bytes);
     let _ = decode_view(bytes);
 }
 

@@ -4,10 +4,7 @@ use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
 use super::pin;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::codec::{
-    DecodeError, decode_bucket_reply, decode_bucket_request, decode_deltas, decode_metadata_reply,
-    decode_metadata_request, decode_view, encode,
-};
+use annulet_protocol::codec::{DecodeError, decode_view, encode};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{EPOCHS_MAX, REQUEST_OVERHEAD_BYTES};
@@ -17,6 +14,7 @@ use annulet_protocol::metadata::{
     Prepare, Promised, SetBucket,
 };
 use annulet_protocol::placement::{Joint, RegionTable, Table};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
 
@@ -153,7 +151,7 @@ fn metadata_request_encoding_is_stable() {
              bababababababababababababababaa67265636f7264c4067265636f7264",
         ),
     ] {
-        pin(&request(question), decode_metadata_request, expected);
+        pin(&request(question), MetadataRequest::decode, expected);
     }
 }
 
@@ -219,7 +217,7 @@ fn metadata_reply_encoding_is_stable() {
              7377657281a772656675736564a3776879",
         ),
     ] {
-        pin(&reply(answer), decode_metadata_reply, expected);
+        pin(&reply(answer), MetadataReply::decode, expected);
     }
 }
 
@@ -236,7 +234,7 @@ fn deltas() {
     };
     pin(
         &deltas,
-        decode_deltas,
+        Deltas::decode,
         "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a66e65 \
              7765737482a66e756d62657207a468617368c4105ef2c981213182ad76bd50c2e6028604 \
              a5666972737401a4666f726bc2a77265636f72647391c4067265636f7264",
@@ -281,7 +279,7 @@ fn bucket_change_encoding_is_stable() {
              6d65a56361727473a66e756d62657204",
         ),
     ] {
-        pin(&request(command), decode_bucket_request, expected);
+        pin(&request(command), BucketRequest::decode, expected);
     }
     let reply = BucketReply {
         cluster: CLUSTER,
@@ -290,7 +288,7 @@ fn bucket_change_encoding_is_stable() {
     };
     pin(
         &reply,
-        decode_bucket_reply,
+        BucketReply::decode,
         "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a662 \
              75636b657487a66e756d62657204a46e616d65a56361727473a46d6f6465a36c7777a872 \
              65706c6963617303aa6475726162696c697479a567726f7570aa726561645f6c6576656c \
@@ -310,7 +308,7 @@ fn messages_over_a_limit_are_refused() {
         cluster: CLUSTER,
         question: MetadataQuestion::Offer(offer),
     };
-    let over = decode_metadata_request(&encode(&request));
+    let over = MetadataRequest::decode(&encode(&request));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     let deltas = Deltas {
         cluster: CLUSTER,
@@ -321,8 +319,8 @@ fn messages_over_a_limit_are_refused() {
         records,
         feature_level: annulet_protocol::features::BASE,
     };
-    let over = decode_deltas(&encode(&deltas));
+    let over = Deltas::decode(&encode(&deltas));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
-    let long = decode_bucket_request(&vec![0; REQUEST_OVERHEAD_BYTES + 1]);
+    let long = BucketRequest::decode(&vec![0; REQUEST_OVERHEAD_BYTES + 1]);
     assert!(matches!(long, Err(DecodeError::Limit(_))), "{long:?}");
 }

@@ -2,10 +2,7 @@
 
 use super::fixtures::CLUSTER;
 use super::hex;
-use annulet_protocol::codec::{
-    decode_member_reply, decode_member_request, decode_metadata_reply, decode_metadata_request,
-    encode,
-};
+use annulet_protocol::codec::encode;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
@@ -13,6 +10,7 @@ use annulet_protocol::members::{
 use annulet_protocol::metadata::{
     Copies, CopiesOver, ListPlace, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest,
 };
+use annulet_protocol::route::Message as _;
 use annulet_protocol::view::{Member, MemberState};
 
 fn member() -> Member {
@@ -73,7 +71,7 @@ fn membership_change_encoding_is_stable() {
             command,
         };
         let bytes = encode(&request);
-        assert_eq!(decode_member_request(&bytes), Ok(request));
+        assert_eq!(MemberRequest::decode(&bytes), Ok(request));
         assert_eq!(hex(&bytes), golden);
     }
     for (member, golden) in [
@@ -94,7 +92,7 @@ fn membership_change_encoding_is_stable() {
             member,
         };
         let bytes = encode(&reply);
-        assert_eq!(decode_member_reply(&bytes), Ok(reply));
+        assert_eq!(MemberReply::decode(&bytes), Ok(reply));
         assert_eq!(hex(&bytes), golden);
     }
 }
@@ -106,7 +104,7 @@ fn rebalance_progress_encoding_is_stable() {
         question: MetadataQuestion::Copies(Copies {}),
     };
     let bytes = encode(&request);
-    assert_eq!(decode_metadata_request(&bytes), Ok(request));
+    assert_eq!(MetadataRequest::decode(&bytes), Ok(request));
     assert_eq!(
         hex(&bytes),
         "82a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87175657374696f\
@@ -163,7 +161,7 @@ fn rebalance_progress_encoding_is_stable() {
             answer: MetadataAnswer::Copied(copied),
         };
         let bytes = encode(&reply);
-        assert_eq!(decode_metadata_reply(&bytes), Ok(reply));
+        assert_eq!(MetadataReply::decode(&bytes), Ok(reply));
         assert_eq!(hex(&bytes), expected);
     }
 }

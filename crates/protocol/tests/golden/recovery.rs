@@ -3,10 +3,7 @@
 use super::fixtures::CLUSTER;
 use super::pin;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::codec::{
-    DecodeError, decode_metadata_reply, decode_metadata_request, decode_recover_reply,
-    decode_recover_request, encode,
-};
+use annulet_protocol::codec::{DecodeError, encode};
 use annulet_protocol::ids::{ChangeId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::limits::{EPOCHS_MAX, VOTERS_MAX};
 use annulet_protocol::metadata::recovery::{
@@ -15,6 +12,7 @@ use annulet_protocol::metadata::recovery::{
 use annulet_protocol::metadata::{
     EpochId, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
 };
+use annulet_protocol::route::Message as _;
 use bytes::Bytes;
 
 fn point(generation: u64) -> EpochId {
@@ -71,7 +69,7 @@ fn fence_and_offer_encodings_are_stable() {
              617368c410e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6aa67656e65726174696f6e02",
         ),
     ] {
-        pin(&request(question), decode_metadata_request, expected);
+        pin(&request(question), MetadataRequest::decode, expected);
     }
 }
 
@@ -101,7 +99,7 @@ fn fence_reply_encoding_is_stable() {
              7377657281ac7365616c65645f61626f766503",
         ),
     ] {
-        pin(&answer(reported), decode_metadata_reply, expected);
+        pin(&answer(reported), MetadataReply::decode, expected);
     }
 }
 
@@ -139,7 +137,7 @@ fn recover_request_and_reply_encodings_are_stable() {
     };
     pin(
         &request,
-        decode_recover_request,
+        RecoverRequest::decode,
         "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87265636f76657279 \
              c410ababababababababababababababababa770726f63656564c3",
     );
@@ -197,7 +195,7 @@ fn recover_request_and_reply_encodings_are_stable() {
              727570746564a3776879",
         ),
     ] {
-        pin(&reply(outcome), decode_recover_reply, expected);
+        pin(&reply(outcome), RecoverReply::decode, expected);
     }
 }
 
@@ -208,7 +206,7 @@ fn lists_over_their_limits_are_refused() {
         ..stands()
     };
     let many = answer(MetadataAnswer::Stands(Box::new(many)));
-    let over = decode_metadata_reply(&encode(&many));
+    let over = MetadataReply::decode(&encode(&many));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     let voters = vec![NodeId(1); VOTERS_MAX + 1];
     let forced = ForcedReconfiguration {
@@ -220,7 +218,7 @@ fn lists_over_their_limits_are_refused() {
         ..reply(RecoverOutcome::Refused("why".into()))
     };
     for reply in [crowded, reply(RecoverOutcome::Done(forced))] {
-        let over = decode_recover_reply(&encode(&reply));
+        let over = RecoverReply::decode(&encode(&reply));
         assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     }
 }

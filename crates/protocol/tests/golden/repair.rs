@@ -11,6 +11,7 @@ use annulet_protocol::repair::{
     Buckets, Confirm, Confirmed, FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey,
     Parts, Pending, RangeId, RangeState, Ranges, RepairAnswer, RepairQuestion, States, Versions,
 };
+use annulet_protocol::route::Message as _;
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::workers::{WorkerState, WorkerStatus};
 use serde::Serialize;

@@ -1,10 +1,11 @@
 //! Pinned encodings of heartbeats and node status reports.
 
 use super::hex;
-use annulet_protocol::codec::{decode_heartbeat, decode_status, decode_stop_reply, encode};
+use annulet_protocol::codec::encode;
 use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::message::{DiskState, Heartbeat};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::status::{
     CORRUPT_MAX, CompactReply, CopyState, NodeHealth, STOP_REASONS_MAX, StatusReply, StatusReport,
     StopReason, StopReasonKind, StopReply,
@@ -60,7 +61,7 @@ fn heartbeat_encoding_is_stable() {
     ] {
         let bytes = encode(&heartbeat);
         assert_eq!(hex(&bytes), golden);
-        assert_eq!(decode_heartbeat(&bytes).unwrap(), heartbeat);
+        assert_eq!(Heartbeat::decode(&bytes).unwrap(), heartbeat);
     }
 }
 
@@ -101,7 +102,7 @@ fn status_report_encoding_is_stable() {
         ),
     ] {
         let bytes = encode(&report);
-        assert_eq!(decode_status(&bytes), Ok(report));
+        assert_eq!(StatusReport::decode(&bytes), Ok(report));
         assert_eq!(hex(&bytes), golden);
     }
 }
@@ -126,7 +127,7 @@ fn safe_to_stop_reply_encoding_is_stable() {
             reasons,
         };
         let bytes = encode(&reply);
-        assert_eq!(decode_stop_reply(&bytes), Ok(reply));
+        assert_eq!(StopReply::decode(&bytes), Ok(reply));
         assert_eq!(hex(&bytes), golden);
     }
 }
@@ -158,12 +159,12 @@ fn lists_over_their_limits_are_refused() {
         copies: vec![COPY; JOINT_MAX + 1],
         ..StatusReport::default()
     };
-    assert!(decode_status(&encode(&report)).is_err());
+    assert!(StatusReport::decode(&encode(&report)).is_err());
     let report = StatusReport {
         damaged: vec![NodeId(3); CORRUPT_MAX + 1],
         ..StatusReport::default()
     };
-    assert!(decode_status(&encode(&report)).is_err());
+    assert!(StatusReport::decode(&encode(&report)).is_err());
     let reason = StopReason {
         kind: StopReasonKind::Behind,
         message: String::new(),
@@ -173,7 +174,7 @@ fn lists_over_their_limits_are_refused() {
         epoch: 7,
         reasons: vec![reason; STOP_REASONS_MAX + 1],
     };
-    assert!(decode_stop_reply(&encode(&reply)).is_err());
+    assert!(StopReply::decode(&encode(&reply)).is_err());
 }
 
 #[test]
@@ -193,7 +194,7 @@ fn health_travels_beside_the_fields_that_older_releases_know() {
     health.background_errors = 3;
     reply.health = Some(health);
     assert_eq!(StatusReply::decode(&encode(&reply)).unwrap(), reply);
-    assert_eq!(decode_status(&encode(&reply)).unwrap(), report);
+    assert_eq!(StatusReport::decode(&encode(&reply)).unwrap(), report);
 }
 
 #[test]

@@ -13,9 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The slots of a node's table, 8 bytes each.
 pub const SLOTS: usize = 1 << 21;
-/// The longest encoded question or answer, and the most keys in one.
-pub const MESSAGE_BYTES_MAX: usize = 8 * KEYS_MAX + 8;
-pub(crate) const KEYS_MAX: usize = 32_768;
+/// The most keys in a question.
+pub(crate) const KEYS_MAX: usize = annulet_protocol::route::READS_KEYS_MAX;
 /// A time of use further in the future is from a wrong clock, and does not protect the value.
 pub(super) const AHEAD_MS_MAX: u64 = 60_000;
 const UNREAD: u32 = u32::MAX;

@@ -8,6 +8,7 @@ use crate::http::slots::UnderWay;
 use crate::http::unread::Waiting;
 use annulet_protocol::codec;
 use annulet_protocol::frame::{Decoder, HEADER_BYTES, Header, Kind, PART_BYTES_MAX, Piece};
+use annulet_protocol::route::Endpoint;
 use bytes::{Buf, BufMut};
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
@@ -218,7 +219,7 @@ impl Session {
             request.headers_mut().insert(ACCEPT_ENCODING, zstd);
         } else {
             *request.method_mut() = Method::POST;
-            *request.uri_mut() = Uri::from_static("/v1/ops");
+            *request.uri_mut() = Uri::from_static(Endpoint::Ops.path());
         }
         self.start(header.id, request, upload.under_way);
         Ok(())

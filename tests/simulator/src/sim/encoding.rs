@@ -5,9 +5,11 @@ use super::metadata::Message;
 use super::world::World;
 use crate::versions::later;
 use annulet_protocol::codec;
+use annulet_protocol::metadata::Deltas;
 use annulet_protocol::metadata::{
     MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest,
 };
+use annulet_protocol::route::Message as _;
 use bytes::Bytes;
 use serde::Serialize;
 
@@ -55,7 +57,7 @@ impl World {
             Message::Report(id, answer) => Message::Report(id, self.relay_answer(speaker, answer)),
             Message::Deltas(deltas) if self.options.two_versions => {
                 let bytes = self.encode_as(speaker, &deltas);
-                Message::Deltas(codec::decode_deltas(&bytes).expect(READ))
+                Message::Deltas(Deltas::decode(&bytes).expect(READ))
             }
             // A node's log position travels in its heartbeats and in its request paths.
             Message::Deltas(_) | Message::Heartbeat { .. } | Message::Want(_) => message,
@@ -73,7 +75,7 @@ impl World {
         }
         let cluster = self.operator.view.cluster;
         let bytes = self.encode_as(speaker, &MetadataRequest { cluster, question });
-        codec::decode_metadata_request(&bytes).expect(READ).question
+        MetadataRequest::decode(&bytes).expect(READ).question
     }
 
     /// Like `relay`, for a reply.
@@ -87,6 +89,6 @@ impl World {
             answer,
         };
         let bytes = self.encode_as(speaker, &reply);
-        codec::decode_metadata_reply(&bytes).expect(READ).answer
+        MetadataReply::decode(&bytes).expect(READ).answer
     }
 }

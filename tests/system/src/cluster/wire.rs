@@ -2,6 +2,7 @@
 
 use super::{Cluster, TIMEOUT, connect_tcp};
 use annulet_protocol::repair::status::RepairReport;
+use annulet_protocol::route::Message as _;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};

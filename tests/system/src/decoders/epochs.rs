@@ -1,15 +1,21 @@
 //! Checks for the decoders of the metadata log.
 
 use super::messages::round_trip;
-use annulet_protocol::codec::{
-    METADATA_BYTES_MAX, decode_bucket_reply, decode_bucket_request, decode_deltas,
-    decode_member_reply, decode_member_request, decode_metadata_reply, decode_metadata_request,
-    decode_recover_reply, decode_recover_request,
-};
 use annulet_protocol::limits::{
     BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCHS_MAX, MEMBERS_MAX, VOTERS_MAX,
 };
+use annulet_protocol::members::MemberReply;
+use annulet_protocol::members::MemberRequest;
+use annulet_protocol::metadata::BucketReply;
+use annulet_protocol::metadata::BucketRequest;
+use annulet_protocol::metadata::Deltas;
+use annulet_protocol::metadata::MetadataReply;
+use annulet_protocol::metadata::MetadataRequest;
+use annulet_protocol::metadata::recovery::RecoverReply;
+use annulet_protocol::metadata::recovery::RecoverRequest;
 use annulet_protocol::metadata::{EpochRecord, MetadataAnswer, MetadataQuestion};
+use annulet_protocol::route::METADATA_BYTES_MAX;
+use annulet_protocol::route::Message as _;
 
 pub(super) fn record(bytes: &[u8]) -> bool {
     let Ok(record) = EpochRecord::decode(bytes) else {
@@ -24,7 +30,7 @@ pub(super) fn record(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn request(bytes: &[u8]) -> bool {
-    let Some(request) = round_trip(bytes, decode_metadata_request) else {
+    let Some(request) = round_trip(bytes, MetadataRequest::decode) else {
         return false;
     };
     assert!(bytes.len() <= METADATA_BYTES_MAX);
@@ -44,7 +50,7 @@ pub(super) fn request(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn reply(bytes: &[u8]) -> bool {
-    let Some(reply) = round_trip(bytes, decode_metadata_reply) else {
+    let Some(reply) = round_trip(bytes, MetadataReply::decode) else {
         return false;
     };
     let content = match &reply.answer {
@@ -69,7 +75,7 @@ pub(super) fn reply(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn deltas(bytes: &[u8]) -> bool {
-    let Some(deltas) = round_trip(bytes, decode_deltas) else {
+    let Some(deltas) = round_trip(bytes, Deltas::decode) else {
         return false;
     };
     assert!(deltas.records.len() <= EPOCHS_MAX);
@@ -79,27 +85,27 @@ pub(super) fn deltas(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn bucket_request(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_bucket_request).is_some()
+    round_trip(bytes, BucketRequest::decode).is_some()
 }
 
 pub(super) fn member_request(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_member_request).is_some()
+    round_trip(bytes, MemberRequest::decode).is_some()
 }
 
 pub(super) fn member_reply(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_member_reply).is_some()
+    round_trip(bytes, MemberReply::decode).is_some()
 }
 
 pub(super) fn bucket_reply(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_bucket_reply).is_some()
+    round_trip(bytes, BucketReply::decode).is_some()
 }
 
 pub(super) fn recover_request(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_recover_request).is_some()
+    round_trip(bytes, RecoverRequest::decode).is_some()
 }
 
 pub(super) fn recover_reply(bytes: &[u8]) -> bool {
-    let Some(reply) = round_trip(bytes, decode_recover_reply) else {
+    let Some(reply) = round_trip(bytes, RecoverReply::decode) else {
         return false;
     };
     assert!(reply.members.len() <= MEMBERS_MAX);

@@ -4,15 +4,18 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::batch::{FoundMany, WrittenMany};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::codec::{
-    DecodeError, decode_failure, decode_heartbeat, decode_hints, decode_reply, decode_request,
-    decode_view, encode, request_bytes_max,
+    DecodeError, decode_failure, decode_reply, decode_request, decode_view, encode,
+    request_bytes_max,
 };
+use annulet_protocol::hints::HintsReport;
 use annulet_protocol::limits::{OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
+use annulet_protocol::message::Heartbeat;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::rebalance::CopiedEntry;
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::register::{self, Change, LOG_MAX, Log, Register, Turn};
 use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
+use annulet_protocol::route::Message as _;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::merges::{Counter, Set};
@@ -234,11 +237,11 @@ pub(super) fn failure(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn heartbeat(bytes: &[u8]) -> bool {
-    round_trip(bytes, decode_heartbeat).is_some()
+    round_trip(bytes, Heartbeat::decode).is_some()
 }
 
 pub(super) fn hints_report(bytes: &[u8]) -> bool {
-    let Some(report) = round_trip(bytes, decode_hints) else {
+    let Some(report) = round_trip(bytes, HintsReport::decode) else {
         return false;
     };
     let keys: usize = report.aside_listed.iter().map(|hint| hint.key.len()).sum();

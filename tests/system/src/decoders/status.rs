@@ -1,10 +1,12 @@
 //! Checks for the decoders of node status messages.
 
 use super::messages::round_trip;
-use annulet_protocol::codec::{decode_status, decode_stop_reply};
 use annulet_protocol::hints::quarantine::{HINTS_MAX, QuarantineReply, QuarantineRequest};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
+use annulet_protocol::route::Message as _;
+use annulet_protocol::status::StatusReport;
+use annulet_protocol::status::StopReply;
 use annulet_protocol::status::{CORRUPT_MAX, CompactReply, STOP_REASONS_MAX};
 use annulet_protocol::survey::{
     ClusterSummary, SILENCES_MAX, SurveyReply, SurveyRequest, ZONES_MAX,
@@ -12,7 +14,7 @@ use annulet_protocol::survey::{
 use annulet_protocol::top::{KEYS_MAX, TopKeys};
 
 pub(super) fn report(bytes: &[u8]) -> bool {
-    let Some(report) = round_trip(bytes, decode_status) else {
+    let Some(report) = round_trip(bytes, StatusReport::decode) else {
         return false;
     };
     assert!(report.copies.len() <= JOINT_MAX && report.copies.len() <= bytes.len());
@@ -21,7 +23,7 @@ pub(super) fn report(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn stop_reply(bytes: &[u8]) -> bool {
-    let Some(reply) = round_trip(bytes, decode_stop_reply) else {
+    let Some(reply) = round_trip(bytes, StopReply::decode) else {
         return false;
     };
     assert!(reply.reasons.len() <= STOP_REASONS_MAX);

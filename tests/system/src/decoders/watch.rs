@@ -1,6 +1,7 @@
 //! Checks of the decoders of change polls and their replies.
 
 use super::messages::round_trip;
+use annulet_protocol::route::Message as _;
 use annulet_protocol::watch::{CHANGES_MAX, ChangePoll, KEYS_MAX, Notices};
 
 pub(super) fn poll(bytes: &[u8]) -> bool {

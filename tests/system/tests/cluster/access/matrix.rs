@@ -3,6 +3,7 @@
 use super::{call, issue, revoke, send, start};
 use annulet_protocol::codec;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::route::Endpoint;
 use annulet_protocol::watch::{ChangePoll, KEYS_MAX};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::{CLUSTER, Cluster};
@@ -71,10 +72,12 @@ async fn every_route_admits_exactly_its_roles(frames: bool) {
         ("GET", "/healthz", &everyone),
         ("GET", "/readyz", &everyone),
     ];
-    let source = include_str!("../../../../../server/src/http.rs").lines();
-    let served =
-        source.filter_map(|line| line.trim().strip_prefix('"')?.split_once("\" => Self::"));
-    let served: BTreeSet<_> = served.map(|(path, _)| path).collect();
+    let served = Endpoint::ALL.iter().map(|endpoint| endpoint.path());
+    let (founding, served): (BTreeSet<_>, _) = served.partition(|path| path.contains("/found"));
+    for path in founding {
+        let (status, _) = call((&cluster, 0), Some("peer"), "GET", path, b"").await;
+        assert_eq!(status, 404, "{path}");
+    }
     assert_eq!(served, routes.iter().map(|route| route.1).collect());
     for (method, path, expected) in routes {
         let mut admitted = Vec::new();
