@@ -78,6 +78,8 @@ pub use annulet_protocol::disk::DiskSpace;
 #[doc(inline)]
 pub use annulet_protocol::features::Holdout;
 #[doc(inline)]
+pub use annulet_protocol::findings::{Finding, FindingKind, Problem};
+#[doc(inline)]
 pub use annulet_protocol::hints::HintsReport;
 #[doc(inline)]
 pub use annulet_protocol::ids::{Incarnation, NodeId};
@@ -104,7 +106,7 @@ pub use annulet_protocol::status::{
 };
 #[doc(inline)]
 pub use annulet_protocol::survey::{
-    ClusterSummary, ControllerSummary, ForwardingSummary, NodeGroup, Problem, Silence, ZoneSummary,
+    ClusterSummary, ControllerSummary, ForwardingSummary, NodeGroup, Silence, ZoneSummary,
 };
 #[doc(inline)]
 pub use annulet_protocol::top::{KeyUsage, RequestLoad, TopKeys};

@@ -31,7 +31,9 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{HintsReport, HintsWaiting, ListedHint, QUARANTINED_LISTED_MAX};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::BUDGET_MS_MAX;
-use annulet_protocol::status::{CORRUPT_MAX, NodeHealth, RegionBacklog, StatusReply, StatusReport};
+use annulet_protocol::status::{
+    CORRUPT_MAX, NodeHealth, Readiness, RegionBacklog, StatusReply, StatusReport,
+};
 use annulet_protocol::survey::NAMED_MAX;
 use annulet_protocol::view::MemberState;
 use annulet_replica::fair::Flow;
@@ -42,6 +44,7 @@ use annulet_replica::rules::Mutation;
 use annulet_replica::size_limit::expiry::ROUTINE_PASS_MS;
 use annulet_replica::storage::{Store, StoreError};
 use annulet_replica::workers::{self, Kind, Settings};
+use annulet_ring::health::{Facts, of_node};
 use bytes::Bytes;
 use driver::Tasks;
 use futures_util::FutureExt;
@@ -211,7 +214,6 @@ fn forwarding_backlogs(state: &State) -> Vec<RegionBacklog> {
 pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError> {
     let report = in_store(state, |state| {
         let view = state.view();
-        let health = Some(node_health(state));
         let rate = state.workers().rate_meter.lock().rate();
         let streamer = state.workers().streamer.lock();
         let corrupt = streamer.corrupt(&view, state.node).into_iter();
@@ -224,13 +226,15 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError
             copied_ppm_per_second: rate.copied_ppm,
             damaged: corrupt.take(CORRUPT_MAX).collect(),
         };
+        drop(streamer);
+        let health = Some(node_health(state, report.damaged.clone()));
         StatusReply { report, health }
     });
     let ends = || StoreError::Failed("the node is shutting down".into());
     report.await.ok_or_else(ends)
 }
 
-fn node_health(state: &State) -> NodeHealth {
+fn node_health(state: &State, corrupt_sources: Vec<NodeId>) -> NodeHealth {
     let store = state.pipeline.engine().health();
     let mut health = NodeHealth::default();
     health.writes_delayed = store.stall == Stall::Delayed;
@@ -266,6 +270,20 @@ fn node_health(state: &State) -> NodeHealth {
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));
     health.quarantined_hints = tally.map_or(0, |tally| tally.quarantined);
+    let readiness = Some(state.readiness()).filter(|readiness| !readiness.is_ready());
+    let one_way_peers = state.peers.heartbeats().one_way_peers();
+    let facts = Facts {
+        now_ms: crate::clock::now_ms(),
+        not_ready: readiness.and_then(Readiness::reason).map(str::to_owned),
+        disk: Some(state.pipeline.disk().state()),
+        has_clock_skew: !state.pipeline.trusts_clock(),
+        corrupt_records: state.metrics.corrupt_waiting.get().unsigned_abs(),
+        full_quotas: state.meters.full_quotas(),
+        one_way_peers,
+        corrupt_sources,
+        repair: repair::current(state),
+    };
+    health.findings = Some(of_node(&view, &health, &facts));
     health
 }
 

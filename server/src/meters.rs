@@ -7,7 +7,7 @@ use crate::metrics::buckets::{BucketMetrics, Series};
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::record::Record;
-use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
+use annulet_protocol::repair::status::{BucketShare, PurgeDelay};
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::View;
 use annulet_replica::size_limit::Usage;
@@ -36,8 +36,7 @@ struct Meter {
     name: String,
     limit: SizeLimit,
     series: Series,
-    /// The quota is full, and safe time delays the removal of expired values.
-    is_expiry_delayed: AtomicBool,
+    is_full: AtomicBool,
 }
 
 /// The operations of one request that concern buckets with a limit, by bucket.
@@ -75,11 +74,11 @@ impl Meters {
     }
 
     /// Publishes a measurement.
-    pub(crate) fn publish(&self, bucket: u32, usage: Usage, is_expiry_delayed: bool) {
+    pub(crate) fn publish(&self, bucket: u32, usage: Usage) {
         if let Some(meter) = self.buckets.load().get(&bucket) {
             meter.series.set_usage(usage);
             meter.series.evicting.set(meter.limit.evict.into());
-            meter.is_expiry_delayed.store(is_expiry_delayed, Relaxed);
+            meter.is_full.store(usage.is_full(), Relaxed);
         }
     }
 
@@ -97,13 +96,12 @@ impl Meters {
         }
     }
 
-    /// The full quotas whose expired values wait for safe time.
-    pub(crate) fn expiry_delays(&self) -> Vec<PurgeDelay> {
-        let delay = |(bucket, meter): (&u32, &Arc<Meter>)| {
-            let delay = PurgeDelay::new(*bucket, PurgeDelayCause::ExpiredInQuota, None);
-            meter.is_expiry_delayed.load(Relaxed).then_some(delay)
-        };
-        self.buckets.load().iter().filter_map(delay).collect()
+    /// The buckets of which this node's share has reached the quota.
+    pub(crate) fn full_quotas(&self) -> Vec<u32> {
+        let is_full = |meter: &Meter| !meter.limit.evict && meter.is_full.load(Relaxed);
+        let buckets = self.buckets.load();
+        let full = buckets.iter().filter(|(_, meter)| is_full(meter));
+        full.map(|(bucket, _)| *bucket).collect()
     }
 
     /// Adds a bucket's counters to its report.
@@ -222,7 +220,7 @@ impl Meter {
             name: name.to_owned(),
             limit,
             series: metrics.series(name),
-            is_expiry_delayed: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
         }
     }
 }

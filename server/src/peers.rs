@@ -219,7 +219,7 @@ impl Peers {
         may
     }
 
-    fn heartbeats(&self) -> MutexGuard<'_, Heartbeats> {
+    pub(crate) fn heartbeats(&self) -> MutexGuard<'_, Heartbeats> {
         self.heartbeats
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

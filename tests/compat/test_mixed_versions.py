@@ -12,6 +12,7 @@ import pytest
 
 import names
 import stored
+from clocks import ClockCluster, compile_shim
 from harness import (
     COMPAT,
     NODES,
@@ -53,6 +54,19 @@ def test_every_cli_command(pair, tmp_path):
     found = names.tour(client, server, tmp_path)["json"]
     assert found
     assert found <= names.listed("json")
+
+
+def test_the_status_has_the_clock_skew_of_a_node_of_either_version(pair, current, tmp_path):
+    _, server = pair
+    lay_out(server, tmp_path / "cluster", partitions=8)
+    with ClockCluster(server, tmp_path / "cluster", compile_shim(tmp_path)) as cluster:
+        cluster.start(*NODES)
+        cluster.await_agreement()
+        cluster.skew(3, 5)
+        for flag in ("--all", "--summary"):
+            check = ["cluster", "status", "--check", flag]
+            done = current.run(*check, profile=cluster.profile, code=1)
+            assert f"{cluster.addresses[3]}: clock skew" in done.stdout
 
 
 def test_a_node_is_replaced_by_one_of_the_other_version(pair, current, tmp_path):

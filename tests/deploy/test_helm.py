@@ -117,13 +117,15 @@ def test_the_manifests_are_valid_and_no_pod_waits_for_another(render, current):
 
 
 def test_only_an_install_founds_and_helm_need_not_wait_for_a_hook(render, tool):
-    manifests = render({})
+    manifests = render({"foundAtInstall": True})
     job = manifests.pop("Job-found")
     assert "annotations" not in job["metadata"]
     labels = job["spec"]["template"]["metadata"]["labels"]
     assert not manifests["Service"]["spec"]["selector"].items() <= labels.items()
     assert render({"foundAtInstall": False}) == manifests
-    upgrade = execute([tool("helm"), "template", "annulet", CHART, "--is-upgrade"]).stdout
+    assert render({}) == manifests, "a tool that renders the chart takes each sync for an install"
+    flags = ["--is-upgrade", "--set", "foundAtInstall=true"]
+    upgrade = execute([tool("helm"), "template", "annulet", CHART, *flags]).stdout
     assert "kind: StatefulSet" in upgrade and "kind: Job" not in upgrade
 
 
@@ -348,7 +350,8 @@ def kubelet(current, render, tmp_path):
     addresses = [f"annulet-{number}.{DOMAIN}:7400" for number in range(5)]
     addresses += [f"{GATEWAY}:7480", f"{GATEWAY}:6379"]
     with Engine(current, tmp_path, addresses) as engine:
-        yield Kubelet(engine, render({"settings": {"limits": SMALL_DISK}}))
+        values = {"foundAtInstall": True, "settings": {"limits": SMALL_DISK}}
+        yield Kubelet(engine, render(values))
 
 
 def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, render):
@@ -370,7 +373,7 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
     assert member_ids(kubelet.exec(*wait_arguments(3))) == ids
 
     template = kubelet.manifests["StatefulSet"]["spec"]["template"]
-    kubelet.manifests = render({"replicas": 5, "settings": {"limits": SMALL_DISK}})
+    kubelet.manifests = render({"replicas": 5, "foundAtInstall": True, "settings": {"limits": SMALL_DISK}})
     assert kubelet.manifests["StatefulSet"]["spec"]["template"] == template, "pods would restart"
     kubelet.start(3, 4)
     kubelet.await_ready(3, 4)
@@ -466,7 +469,7 @@ def test_overlapping_rollouts_stop_one_pod_at_a_time_with_the_default_values(kub
 
 def test_an_uninstall_ends_when_the_hooks_have_waited_their_time(kubelet, render):
     short = {"stopWaitSeconds": 8, "readinessDelaySeconds": 1}
-    kubelet.manifests = render(short | {"settings": {"limits": SMALL_DISK}})
+    kubelet.manifests = render(short | {"foundAtInstall": True, "settings": {"limits": SMALL_DISK}})
     kubelet.install()
     with ThreadPoolExecutor() as pool:
         assert sorted(pool.map(kubelet.delete, range(3))) == [False, False, True]

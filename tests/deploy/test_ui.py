@@ -57,7 +57,7 @@ def test_a_node_is_killed_and_another_joins(current, tmp_path, page, expect):
                 expect(legends.filter(has_text="p99")).to_have_text(re.compile(r"\d m?s"))
                 screenshot(page, "healthy")
                 cluster.kill(2)
-                expect(problems).to_contain_text(f"down or unreachable: {cluster.addresses[2]}")
+                expect(problems).to_contain_text(f"{cluster.addresses[2]}: down or unreachable")
                 expect(health).to_have_text("Degraded")
                 first = page.locator(ROWS).first
                 expect(first).to_contain_text(cluster.addresses[2])

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use annulet::admin::{Member, NodeId, View};
 use annulet::{Error, ErrorKind};
-use annulet_ring::rebalance::replacement::successor;
+pub(super) use annulet_ring::health::wording::{is_replaced, name, short_name};
 
 /// The most nodes that an error lists.
 const KNOWN_LISTED: usize = 20;
@@ -36,36 +36,6 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
             "the cluster has no node `{node}`; its nodes are {known}"
         ))
     })
-}
-
-/// Names a node in a message by its id and address, and any member that has the same address.
-pub(super) fn name(view: &View, id: NodeId) -> String {
-    let Some(member) = view.member(id) else {
-        return format!("node {id}");
-    };
-    let other = match successor(view, member) {
-        None => String::new(),
-        Some(new) if member.state.is_to_go() => format!(", replaced by node {}", new.id),
-        Some(other) => format!(", shared with node {}", other.id),
-    };
-    format!("node {id} ({}{other})", member.address)
-}
-
-/// A node's address, or its [`name`] if the address alone is ambiguous.
-pub(super) fn short_name(view: &View, id: NodeId) -> String {
-    let is_unique = |member: &&Member| {
-        let mut others = view.members.iter().filter(|other| other.id != id);
-        others.all(|other| other.address != member.address)
-    };
-    let member = view.member(id).filter(is_unique);
-    member.map_or_else(|| name(view, id), |member| member.address.clone())
-}
-
-/// Whether another member has taken the address of this unreachable node. No message may advise a
-/// restart then, because that would stop the replacement.
-pub(super) fn is_replaced(view: &View, id: NodeId) -> bool {
-    let member = view.member(id);
-    member.is_some_and(|member| successor(view, member).is_some())
 }
 
 /// The step that follows a decommission, unless a replacement keeps the address in use.

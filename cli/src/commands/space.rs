@@ -1,8 +1,8 @@
 //! Puts the projected disk use of the nodes into words and JSON.
 
 use super::cluster::status::counted;
-use annulet::admin::{MemberStatus, NodeId, NodeSpace, View, disks};
-use annulet_ring::rebalance::projection::{Limit, Projector};
+use annulet::admin::{Finding, MemberStatus, NodeId, NodeSpace, Problem, View, disks};
+use annulet_ring::rebalance::projection::Projector;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -22,12 +22,10 @@ pub(crate) fn shortages(view: &View, space: &[NodeSpace]) -> Vec<String> {
     let mut short: Vec<_> = space.iter().filter(|node| !node.fits()).collect();
     short.sort_by_key(|node| Reverse(node.added_bytes - node.room_bytes));
     let line = |node: &&NodeSpace| {
+        let address = address(view, node.node);
         format!(
-            "the data does not fit on the disk of {}: it would get about {} more, and has {} to \
-             spare",
-            address(view, node.node),
-            BinaryBytes(node.added_bytes),
-            BinaryBytes(node.room_bytes)
+            "the data does not fit on the disk of {address}: {}",
+            shortage(node)
         )
     };
     let mut lines: Vec<_> = short.iter().take(LISTED_MAX).map(line).collect();
@@ -36,6 +34,11 @@ pub(crate) fn shortages(view: &View, space: &[NodeSpace]) -> Vec<String> {
         lines.push(format!("nor does it fit on {disks}"));
     }
     lines
+}
+
+fn shortage(node: &NodeSpace) -> String {
+    let [added, room] = [node.added_bytes, node.room_bytes].map(BinaryBytes);
+    format!("it would get about {added} more, and has {room} to spare")
 }
 
 /// The disk's use now and afterwards, as in "70 % -> 93 %".
@@ -74,36 +77,27 @@ impl Outlook {
     pub(crate) fn of(view: &View, members: &[MemberStatus]) -> Self {
         let disks = disks(members);
         let projector = Projector::new(view, &disks);
-        let limit = Limit::of(view, &[], &disks);
-        let pending = projector.after(&[]).map(|after| after.nodes(limit));
-        let mut waiting = pending.unwrap_or_default();
-        waiting.retain(|node| !node.fits());
         Self {
-            waiting,
+            waiting: projector.overfilled(&disks),
             unrebuildable: projector.unrebuildable(),
         }
     }
 
-    /// Why the rebalance will not finish, if a disk is the reason.
-    pub(crate) fn obstacles(&self, view: &View) -> Vec<String> {
-        let mut lines = shortages(view, &self.waiting);
-        if let Some(last) = lines.last_mut() {
-            *last += "; partitions stop moving to such a disk until you add capacity or free space";
-        }
-        lines
-    }
-
-    pub(crate) fn lines(&self, view: &View) -> Vec<String> {
-        let risks = self.unrebuildable.iter().take(LISTED_MAX);
-        let risks = risks.map(|(node, bytes)| {
-            format!(
-                "no space for a rebuild: if {} died, about {} of its data would not fit on the \
-                 other disks; add capacity",
-                address(view, *node),
-                BinaryBytes(*bytes)
-            )
+    pub(crate) fn findings(&self) -> Vec<(NodeId, Finding)> {
+        let waiting = self.waiting.iter().map(|node| {
+            let mut finding = Finding::from(Problem::NoRoom);
+            finding.detail += &format!(": {}", shortage(node));
+            (node.node, finding)
         });
-        self.obstacles(view).into_iter().chain(risks).collect()
+        let risks = self.unrebuildable.iter().map(|(node, bytes)| {
+            let detail = format!(
+                "no space for a rebuild: if it died, about {} of its data would not fit on the \
+                 other disks",
+                BinaryBytes(*bytes)
+            );
+            (*node, Finding::new(Problem::CannotRebuild, detail))
+        });
+        waiting.chain(risks).collect()
     }
 
     pub(crate) fn to_json(&self, view: &View) -> Value {

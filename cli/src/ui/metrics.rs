@@ -10,14 +10,10 @@ pub(super) struct Metrics {
     /// Upper bounds in microseconds, ascending, each with the requests that took at most as long.
     pub(super) latency: Vec<(u64, u64)>,
     pub(super) hints: u64,
-    pub(super) corrupt_records: u64,
     pub(super) disk_free_bytes: u64,
     pub(super) disk_total_bytes: u64,
     pub(super) is_disk_bound: bool,
-    pub(super) has_clock_skew: bool,
     pub(super) version: Option<String>,
-    /// The earlier expiry of the node's certificate and the CA's, in seconds since the Unix epoch.
-    pub(super) certificate_expiry_s: Option<u64>,
 }
 
 /// The bound of the last histogram bucket, `+Inf`.
@@ -35,16 +31,10 @@ impl Metrics {
                 "reads_total" => metrics.reads = value,
                 "writes_total" => metrics.writes = value,
                 "hints_waiting" => metrics.hints = value,
-                "damaged_waiting" => metrics.corrupt_records = value,
                 "disk_free_bytes" => metrics.disk_free_bytes = value,
                 "disk_total_bytes" => metrics.disk_total_bytes = value,
                 "disk_bound" => metrics.is_disk_bound = value == 1,
-                "clock_trusted" => metrics.has_clock_skew = value == 0,
                 "build_info" => metrics.version = label(labels, "version").map(str::to_owned),
-                "certificate_expiry_timestamp_seconds" => {
-                    let earliest = metrics.certificate_expiry_s.get_or_insert(value);
-                    *earliest = value.min(*earliest);
-                }
                 "request_seconds_bucket" => {
                     let seconds = label(labels, "le").and_then(|le| le.parse::<f64>().ok());
                     // The cast turns infinity into `UNBOUNDED`.
@@ -88,21 +78,16 @@ annulet_writes_total many
 annulet_request_seconds_bucket{le="0.00005"} 1
 annulet_request_seconds_bucket{le="+Inf"} 3
 annulet_sync_seconds_bucket{le="0.00005"} 9
-annulet_clock_trusted 0
 annulet_disk_bound 1
 annulet_build_info{other="x",version="1.2.3"} 1
-annulet_certificate_expiry_timestamp_seconds{certificate="node"} 1900000000
-annulet_certificate_expiry_timestamp_seconds{certificate="ca"} 2.1e9
 annulet_
 # EOF"#;
         let expected = Metrics {
             at_ms: 4,
             reads: 7,
             latency: vec![(50, 1), (UNBOUNDED, 3)],
-            has_clock_skew: true,
             is_disk_bound: true,
             version: Some("1.2.3".into()),
-            certificate_expiry_s: Some(1_900_000_000),
             ..Metrics::default()
         };
         assert_eq!(Metrics::parse(text, 4), expected);

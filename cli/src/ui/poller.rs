@@ -1,11 +1,11 @@
 //! Polls the nodes. Browsers only fetch the result, so their number adds no load to the cluster.
 
 use super::metrics::Metrics;
-use super::snapshot::{Poll, Snapshot, Timeline};
+use super::snapshot::{Reading, Snapshot, Timeline};
 use crate::clock;
-use crate::commands::cluster::status::problems;
+use crate::commands::cluster::status::poll::Poll;
 use crate::failure::Failure;
-use annulet::admin::{MemberStatus, NodeId, RepairStatus};
+use annulet::admin::{MemberStatus, NodeId};
 use annulet::{Client, Error, ErrorKind};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
@@ -70,35 +70,19 @@ impl Poller {
         self.interval.unwrap_or(by_size)
     }
 
-    async fn poll(&self) -> Result<Poll, Failure> {
-        let (view, (mut members, repairs)) = tokio::join!(self.client.newest_view(), self.ask());
+    async fn poll(&self) -> Result<Reading, Failure> {
+        let (view, poll) = tokio::join!(self.client.newest_view(), Poll::take(&self.client));
         view?;
-        let view = self.client.view();
-        members.retain(|member| view.member(member.id).is_some());
-        let metrics = self.scrape(&members).await?;
+        let poll = poll?;
+        let metrics = self.scrape(&poll.members).await?;
         let has_hints = metrics.values().any(|metrics| metrics.hints > 0);
-        Ok(Poll {
-            unknown: problems::unknown(&self.client, &members, &repairs),
-            outages: problems::outages(&self.client, &view, &members).await?,
+        Ok(Reading {
             hints_by_target: self.hints_by_target(has_hints).await,
             interval: self.interval(),
             time_ms: clock::since_epoch().as_millis() as u64,
-            view,
-            members,
-            repairs,
+            poll,
             metrics,
         })
-    }
-
-    /// The client queries 512 nodes at a time, so a large cluster gets the two requests in
-    /// sequence.
-    async fn ask(&self) -> (Vec<MemberStatus>, RepairStatus) {
-        let members = self.client.members();
-        let repairs = self.client.repair_status();
-        if self.client.view().members.len() <= ASKED_TOGETHER_MAX {
-            return tokio::join!(members, repairs);
-        }
-        (members.await, repairs.await)
     }
 
     /// Every role may read the metrics, so this fails if the nodes refuse the certificate itself.
@@ -142,5 +126,4 @@ const INTERVAL_DEFAULT: Duration = Duration::from_secs(2);
 const INTERVAL_PER_NODE: Duration = Duration::from_millis(10);
 /// Polling pauses when no browser has asked for this long.
 const UNWATCHED_MS_MAX: u64 = 10 * 60_000;
-const ASKED_TOGETHER_MAX: usize = 256;
 const SCRAPES_MAX: usize = 128;

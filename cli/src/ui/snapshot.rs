@@ -3,28 +3,23 @@
 use super::metrics::Metrics;
 use super::traffic::Traffic;
 use crate::commands::bucket;
-use crate::commands::cluster::status::remedies::advised;
-use crate::commands::cluster::status::{counted, problems, regions};
+use crate::commands::cluster::status::poll::Poll;
+use crate::commands::cluster::status::{counted, regions};
 use crate::commands::cluster::workers;
 use annulet::BucketPolicy;
 use annulet::admin::{
-    BucketMoveStatus, MemberStatus, MoveProgress, NodeId, Problem, Progress, RepairStatus, View,
+    BucketMoveStatus, FindingKind, MemberStatus, MoveProgress, NodeId, Progress, RepairStatus, View,
 };
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-/// The nodes' responses to one poll.
-pub(super) struct Poll {
-    pub(super) view: Arc<View>,
-    pub(super) members: Vec<MemberStatus>,
-    pub(super) repairs: RepairStatus,
+/// The nodes' reports and metrics at one time.
+pub(super) struct Reading {
+    pub(super) poll: Poll,
     pub(super) metrics: BTreeMap<NodeId, Metrics>,
     pub(super) hints_by_target: BTreeMap<NodeId, u64>,
-    pub(super) outages: Vec<String>,
-    pub(super) unknown: Option<String>,
     pub(super) interval: Duration,
     /// Since the Unix epoch.
     pub(super) time_ms: u64,
@@ -49,35 +44,31 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn advance(&mut self, mut poll: Poll, sequence: u64) -> Snapshot {
-        let metrics = std::mem::take(&mut poll.metrics);
-        self.traffic.record(metrics, poll.time_ms);
-        let view = &poll.view;
+    pub(super) fn advance(&mut self, mut reading: Reading, sequence: u64) -> Snapshot {
+        let metrics = std::mem::take(&mut reading.metrics);
+        self.traffic.record(metrics, reading.time_ms);
+        let (poll, view) = (&reading.poll, &reading.poll.view);
         let progress = Progress::of(view, &poll.members);
-        let warnings = problems::warnings(view, &poll.members, &poll.repairs, &progress);
         let mut status = json!({
             "sequence": sequence,
-            "interval_ms": poll.interval.as_millis() as u64,
+            "interval_ms": reading.interval.as_millis() as u64,
             "name": view.name,
             "cluster": view.cluster,
             "epoch": view.epoch,
             "partitions": view.table.partitions,
-            "down": problems::down(view, &problems::down_ids(&poll.members)),
-            "unknown": poll.unknown,
             "unreported": unreported(&poll.repairs),
-            "outages": shortened(&poll.outages),
-            "warnings": shortened(&warnings),
-            "nodes": nodes(&poll, &self.traffic),
+            "nodes": nodes(&reading, &self.traffic),
             "rings": rings(view, &poll.members),
             "rebalance": self.rebalance(view, progress),
             "bucket_moves": bucket_moves(view),
             "workers": workers::totals(&poll.repairs.members),
             "history": self.traffic.history,
         });
-        regions::add_json(&mut status, view, &regions::summary_of(&poll.members));
+        regions::add_json(&mut status, view, &poll.summary);
+        poll.findings.add_json(&mut status, view);
         Snapshot {
             sequence,
-            time_ms: poll.time_ms,
+            time_ms: reading.time_ms,
             status: status.to_string().into(),
             buckets: buckets(view, &poll.repairs).to_string().into(),
         }
@@ -105,16 +96,19 @@ impl Timeline {
     }
 }
 
-fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
+fn nodes(reading: &Reading, traffic: &Traffic) -> Value {
+    let poll = &reading.poll;
     let repairs = poll.repairs.members.iter();
     let lags: BTreeMap<_, _> = repairs.map(|one| (one.id, one.lag_ms())).collect();
     let node = |member: &MemberStatus| {
         let metrics = traffic.metrics.get(&member.id);
-        let mut problems = problems::of_node(member);
-        problems.extend(metrics.iter().flat_map(|one| alerts(one, poll.time_ms)));
-        if metrics.is_none() && member.state == "up" {
-            problems.push("its metrics could not be read; if this lasts, check its log".to_owned());
-        }
+        let findings = poll.findings.of_node(member.id);
+        let findings = findings.filter(|finding| finding.kind != FindingKind::Note);
+        let problems: Vec<_> = match member.state {
+            // The list of findings has the remedy.
+            "down" => member.error.iter().cloned().collect(),
+            _ => findings.map(ToString::to_string).collect(),
+        };
         json!({
             "id": member.id.to_string(),
             "address": member.address,
@@ -130,7 +124,7 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
             "disk_total_bytes": metrics.map(|metrics| metrics.disk_total_bytes),
             "is_disk_bound": metrics.is_some_and(|metrics| metrics.is_disk_bound),
             "hints": metrics.map(|metrics| metrics.hints),
-            "hints_awaited": poll.hints_by_target.get(&member.id).unwrap_or(&0),
+            "hints_awaited": reading.hints_by_target.get(&member.id).unwrap_or(&0),
             "lag_ms": lags.get(&member.id),
             "rates": traffic.rates.get(&member.id),
             "version": metrics.map(|metrics| &metrics.version),
@@ -150,28 +144,6 @@ fn unreported(repairs: &RepairStatus) -> Option<String> {
     Some(format!(
         "{count} of {nodes} did not report ({address}: {why})"
     ))
-}
-
-/// The problems that only a node's metrics reveal.
-fn alerts(metrics: &Metrics, time_ms: u64) -> Vec<String> {
-    let mut lines = Vec::new();
-    if metrics.has_clock_skew {
-        let text = "clock skew: it refuses client writes";
-        lines.push(advised(Problem::ClockSkew, text));
-    }
-    if let count @ 1.. = metrics.corrupt_records {
-        lines.push(format!(
-            "corrupt records waiting for repair: {count}; check its disk"
-        ));
-    }
-    let expiry_s = metrics.certificate_expiry_s.unwrap_or(u64::MAX);
-    let days = expiry_s.saturating_sub(time_ms / 1_000).div_ceil(86_400);
-    if days <= EXPIRY_WARNING_DAYS {
-        let days = counted(days, "day");
-        let text = format!("its certificate or the CA expires within {days}");
-        lines.push(advised(Problem::CertificateExpiry, &text));
-    }
-    lines
 }
 
 /// Each region's preference lists, as indexes of `members`. A large table is sampled evenly.
@@ -233,18 +205,8 @@ fn buckets(view: &View, repairs: &RepairStatus) -> Value {
     view.buckets.iter().map(with_size).collect()
 }
 
-fn shortened(lines: &[String]) -> Vec<String> {
-    let mut shown = lines[..lines.len().min(PROBLEMS_MAX)].to_vec();
-    if let more @ 1.. = lines.len() - shown.len() {
-        shown.push(format!("and {more} more; run `annulet cluster status`"));
-    }
-    shown
-}
-
-const PROBLEMS_MAX: usize = 20;
 const MOVES_MAX: usize = 5;
 const RING_SEGMENTS_MAX: u32 = 256;
-const EXPIRY_WARNING_DAYS: u64 = 30;
 
 #[cfg(test)]
 mod tests {
@@ -298,19 +260,8 @@ mod tests {
     }
 
     fn status_of(view: &View) -> Value {
-        let poll = Poll {
-            view: Arc::new(view.clone()),
-            members: Vec::new(),
-            repairs: RepairStatus::default(),
-            metrics: BTreeMap::new(),
-            hints_by_target: BTreeMap::new(),
-            outages: Vec::new(),
-            unknown: None,
-            interval: Duration::from_secs(2),
-            time_ms: 0,
-        };
-        let snapshot = Timeline::default().advance(poll, 1);
-        serde_json::from_slice(&snapshot.status).unwrap()
+        let rebalance = Timeline::default().rebalance(view, Progress::of(view, &[]));
+        json!({ "rebalance": rebalance, "bucket_moves": bucket_moves(view) })
     }
 
     #[test]
@@ -362,20 +313,5 @@ mod tests {
         let status = status_of(&view);
         assert_eq!(status["rebalance"]["moving"], 1);
         assert_eq!(status["rebalance"]["moves"][0]["partition"], 1);
-    }
-
-    #[test]
-    fn a_certificate_is_a_problem_in_its_last_month() {
-        let check = |expiry_days: Option<u64>, expected: &[&str]| {
-            let metrics = Metrics {
-                certificate_expiry_s: expiry_days.map(|days| days * 86_400),
-                ..Metrics::default()
-            };
-            assert_eq!(alerts(&metrics, 100 * 86_400_000), expected);
-        };
-        check(None, &[]);
-        check(Some(131), &[]);
-        let soon = "its certificate or the CA expires within 30 days; renew it";
-        check(Some(130), &[soon]);
     }
 }

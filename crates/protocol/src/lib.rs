@@ -29,6 +29,7 @@
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges; [`disk`]: the disk space that it may use
 //! - [`hints`], [`status`], [`workers`]: a node's reports on its hints, status and workers
+//! - [`findings`]: the problems that operators are shown, with their remedies
 //! - [`route`]: the HTTPS routes, with their roles and messages
 //! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
@@ -46,6 +47,7 @@ pub mod delegate;
 pub mod disk;
 pub mod erasure;
 pub mod features;
+pub mod findings;
 pub mod founding;
 pub mod frame;
 pub mod group;

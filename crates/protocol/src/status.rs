@@ -3,13 +3,14 @@
 use crate::bounded;
 use crate::codec::{self, DecodeError};
 use crate::disk::DiskSpace;
+use crate::findings::{FINDINGS_MAX, Finding};
 use crate::ids::NodeId;
 use crate::limits::{JOINT_MAX, REGIONS_MAX};
 use crate::message::is_false;
 use crate::names::named;
 use crate::route::Message;
 use crate::survey::NAMED_MAX;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Most nodes with corrupt data in one report.
 pub const CORRUPT_MAX: usize = 64;
@@ -196,6 +197,9 @@ pub struct NodeHealth {
         deserialize_with = "bounded::list::<NAMED_MAX, _, _>"
     )]
     pub lost_peers: Vec<NodeId>,
+    /// What the node concludes from these and other facts. `None` from a node of 0.8.0.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "findings")]
+    pub findings: Option<Vec<Finding>>,
 }
 
 /// The writes that wait to be forwarded to a region.
@@ -294,6 +298,10 @@ named! {
         Other = "other",
     }
     else Other
+}
+
+fn findings<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<Finding>>, D::Error> {
+    bounded::list::<FINDINGS_MAX, _, _>(from).map(Some)
 }
 
 fn is_zero(number: &u64) -> bool {

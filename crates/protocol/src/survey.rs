@@ -6,13 +6,15 @@
 use crate::auto_remove::Hold;
 use crate::bounded;
 use crate::codec::{self, DecodeError};
+use crate::findings::{FINDINGS_MAX, Finding, FindingKind, Problem};
 use crate::ids::{ClusterId, NodeId};
 use crate::limits::REGIONS_MAX;
 use crate::limits::{BUCKETS_MAX, JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VOTERS_MAX};
 use crate::metadata::CopiesOver;
-use crate::names::{named, tagged};
+use crate::names::tagged;
 use crate::status::{NodeHealth, RegionBacklog};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The most zones in a summary. The first ones by name are kept.
 pub const ZONES_MAX: usize = 8_192;
@@ -22,6 +24,8 @@ pub const SILENCES_MAX: usize = 16_384;
 pub const NAMED_MAX: usize = 64;
 /// The most groups in a list of them.
 const GROUPS_MAX: usize = 64;
+/// The most findings of one problem and kind in a summary. The first ones by text are kept.
+const VARIANTS_MAX: usize = 10;
 /// The most pairs of regions.
 const PAIRS_MAX: usize = REGIONS_MAX * REGIONS_MAX;
 
@@ -113,12 +117,19 @@ pub struct ClusterSummary {
         deserialize_with = "bounded::list::<SILENCES_MAX, _, _>"
     )]
     pub silences: Vec<Silence>,
-    /// The problems that nodes report about themselves.
+    /// The nodes that have each problem, except for notes.
     #[serde(
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<GROUPS_MAX, _, _>"
     )]
     pub problems: Vec<NodeGroup<Problem>>,
+    /// The nodes' findings, with the most serious first. It has up to ten of each problem and kind,
+    /// and none from nodes of 0.8.0, so `problems` can name further nodes.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<FINDINGS_MAX, _, _>"
+    )]
+    pub findings: Vec<NodeGroup<Finding>>,
     /// The unreachable nodes that automatic removal has left alone, as of its latest check.
     #[serde(
         skip_serializing_if = "Vec::is_empty",
@@ -234,50 +245,6 @@ pub struct NodeGroup<K> {
     pub nodes: Vec<NodeId>,
 }
 
-named! {
-    /// A problem of a node. Most are reported by the node itself.
-    #[non_exhaustive]
-    pub enum Problem {
-        /// Its disk is full.
-        DiskFull = "disk_full",
-        /// Its disk is filling up.
-        DiskFilling = "disk_filling",
-        /// Its clock disagrees with its peers' clocks.
-        ClockSkew = "clock_skew",
-        /// Its storage engine delays or has stopped writes.
-        WriteStall = "write_stall",
-        /// A flush or compaction has failed.
-        StorageErrors = "storage_errors",
-        /// It is starting or shutting down.
-        NotReady = "not_ready",
-        /// It is recovering ranges after a crash.
-        Recovering = "recovering",
-        /// Its repair lag behind a peer is unusually long.
-        RepairLag = "repair_lag",
-        /// Corrupt data, here or on a source, blocks a move to it.
-        MoveBlocked = "move_blocked",
-        /// A problem that this version does not recognize.
-        Other = "other",
-        /// It holds quarantined hints.
-        QuarantinedHints = "quarantined_hints",
-        /// Its disk takes over a second for a sync.
-        SlowDisk = "slow_disk",
-        /// Expired values count towards a full quota, because its safe time is behind.
-        ExpiryDelayed = "expiry_delayed",
-        /// It is behind with forwarding writes to another region.
-        ForwardingLag = "forwarding_lag",
-        /// Its certificate or a CA expires soon.
-        CertificateExpiry = "certificate_expiry",
-        /// The controller has stopped moves to it, because its disk cannot take another partition.
-        NoRoom = "no_room",
-        /// The controller has found that its data could not be rebuilt on the other nodes' disks.
-        CannotRebuild = "cannot_rebuild",
-        /// A node that this survey has reached does not answer its heartbeats.
-        PeerUnreachable = "peer_unreachable",
-    }
-    else Other
-}
-
 impl SurveyReply {
     pub(crate) fn check(&self) -> Result<(), DecodeError> {
         self.summary.check()?;
@@ -322,6 +289,48 @@ impl ClusterSummary {
         }
     }
 
+    /// Adds the findings of nodes. A node's findings of one problem must come in one call.
+    #[doc(hidden)]
+    pub fn add_findings(&mut self, found: &[(NodeId, Finding)]) {
+        let serious = found
+            .iter()
+            .filter(|(_, one)| one.kind != FindingKind::Note);
+        let problems = BTreeSet::from_iter(serious.map(|(node, one)| (*node, one.problem)));
+        merge_groups(&mut self.problems, NodeGroup::all(problems));
+        self.merge_findings(NodeGroup::all(found.iter().cloned()));
+    }
+
+    /// `findings`, and one without particulars for the nodes of each problem that it omits.
+    #[doc(hidden)]
+    pub fn all_findings(&self) -> Vec<NodeGroup<Finding>> {
+        let omitted = self.problems.iter().filter_map(|group| {
+            let mut rest = NodeGroup {
+                kind: Finding::from(group.kind),
+                count: group.count,
+                nodes: group.nodes.clone(),
+            };
+            for listed in &self.findings {
+                if listed.kind.problem == group.kind && listed.kind.kind != FindingKind::Note {
+                    rest.nodes.retain(|node| !listed.nodes.contains(node));
+                    rest.count = rest.count.saturating_sub(listed.count);
+                }
+            }
+            rest.count = rest.count.max(rest.nodes.len() as u64);
+            (rest.count > 0).then_some(rest)
+        });
+        let mut all = self.findings.clone();
+        merge_groups(&mut all, omitted.collect());
+        all
+    }
+
+    fn merge_findings(&mut self, more: Vec<NodeGroup<Finding>>) {
+        merge_groups(&mut self.findings, more);
+        let class = |group: &NodeGroup<Finding>| (group.kind.kind, group.kind.problem);
+        let classes = self.findings.chunk_by(|a, b| class(a) == class(b));
+        let kept = classes.flat_map(|variants| variants.iter().take(VARIANTS_MAX));
+        self.findings = kept.take(FINDINGS_MAX).cloned().collect();
+    }
+
     fn merge_forwarding(&mut self, more: impl IntoIterator<Item = ForwardingSummary>) {
         self.forwarding.extend(more);
         self.forwarding.sort_by(|a, b| a.name().cmp(&b.name()));
@@ -342,6 +351,7 @@ impl ClusterSummary {
         merge_sorted(&mut self.unreachable, other.unreachable, MEMBERS_MAX);
         merge_sorted(&mut self.silences, other.silences, SILENCES_MAX);
         merge_groups(&mut self.problems, other.problems);
+        self.merge_findings(other.findings);
         merge_groups(&mut self.holds, other.holds);
         merge_groups(&mut self.cleaning, other.cleaning);
         merge_sorted(&mut self.controllers, other.controllers, VOTERS_MAX);
@@ -377,8 +387,9 @@ impl ClusterSummary {
         codec::no_more("controllers", self.controllers.len(), VOTERS_MAX)?;
         let longest = names.map(String::len).max().unwrap_or(0);
         codec::limit("bytes in a name", longest, NAME_BYTES_MAX)?;
-        check_groups(&self.problems)?;
-        check_groups(&self.holds)
+        check_groups(&self.findings, FINDINGS_MAX)?;
+        check_groups(&self.problems, GROUPS_MAX)?;
+        check_groups(&self.holds, GROUPS_MAX)
     }
 }
 
@@ -394,7 +405,7 @@ impl ZoneSummary {
     }
 }
 
-impl<K: Copy + Ord> NodeGroup<K> {
+impl<K: Ord> NodeGroup<K> {
     /// Groups nodes by their condition.
     #[doc(hidden)]
     pub fn all(nodes: impl IntoIterator<Item = (NodeId, K)>) -> Vec<Self> {
@@ -420,9 +431,9 @@ fn merge_sorted<T: Ord>(list: &mut Vec<T>, more: Vec<T>, most: usize) {
     list.truncate(most);
 }
 
-fn merge_groups<K: Copy + Ord>(groups: &mut Vec<NodeGroup<K>>, more: Vec<NodeGroup<K>>) {
+fn merge_groups<K: Ord>(groups: &mut Vec<NodeGroup<K>>, more: Vec<NodeGroup<K>>) {
     groups.extend(more);
-    groups.sort_by_key(|group| group.kind);
+    groups.sort_by(|a, b| a.kind.cmp(&b.kind));
     groups.dedup_by(|group, kept| {
         if group.kind == kept.kind {
             add(&mut kept.count, group.count);
@@ -432,8 +443,8 @@ fn merge_groups<K: Copy + Ord>(groups: &mut Vec<NodeGroup<K>>, more: Vec<NodeGro
     });
 }
 
-fn check_groups<K>(groups: &[NodeGroup<K>]) -> Result<(), DecodeError> {
-    codec::no_more("groups", groups.len(), GROUPS_MAX)?;
+fn check_groups<K>(groups: &[NodeGroup<K>], most: usize) -> Result<(), DecodeError> {
+    codec::no_more("groups", groups.len(), most)?;
     let longest = groups.iter().map(|group| group.nodes.len()).max();
     codec::no_more("nodes", longest.unwrap_or(0), NAMED_MAX)
 }
@@ -451,13 +462,14 @@ mod tests {
             ..ZoneSummary::default()
         };
         let silence = |n: u64| Silence::from((NodeId(1_000 + n), NodeId(id), 5));
-        let summary = ClusterSummary {
+        let mut summary = ClusterSummary {
             zones: vec![zone],
             silences: (0..200).map(silence).collect(),
-            problems: NodeGroup::all([(NodeId(id), Problem::DiskFull)]),
             epoch: id,
             ..ClusterSummary::default()
         };
+        let finding = Finding::new(Problem::DiskFull, format!("{:02}", id % 33));
+        summary.add_findings(&[(NodeId(id), finding)]);
         SurveyReply {
             summary,
             copies: Vec::new(),
@@ -487,6 +499,8 @@ mod tests {
         );
         let full = &summary.problems[0];
         assert_eq!((full.count, full.nodes.len()), (99, NAMED_MAX));
+        let counts = Vec::from_iter(summary.all_findings().into_iter().map(|group| group.count));
+        assert_eq!(counts, [&[3; VARIANTS_MAX][..], &[69]].concat());
         assert_eq!(summary.silences.len(), SILENCES_MAX);
         assert_eq!(summary.silences_of(NodeId(1_000)).len(), 99);
         assert_eq!(summary.silences_of(NodeId(1_199)), []);

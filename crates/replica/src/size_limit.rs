@@ -164,13 +164,6 @@ impl Share {
         }
     }
 
-    /// Whether values may have expired that are not removed because safe time is behind.
-    pub fn awaits_safe_time<S>(&self, local: &Local<'_, S>) -> bool {
-        let mut totals = self.ranges.iter().filter_map(|range| local.totals(*range));
-        expiry::delay_ms(local.context).is_some()
-            && totals.any(|totals| totals.keys > 0 && totals.due.millis() <= local.context.now_ms)
-    }
-
     /// Reads on in a range. An unreadable part ends it; the sweep reports the error.
     fn page(&mut self, local: &Local<'_, impl Store>, range: RangeId) -> Slice {
         let most = Size::new(PAGE, ROUTINE_STEP.bytes);

@@ -10,11 +10,13 @@
 //! - [`metadata`]: the rules of the metadata log, and how the next epoch is decided
 //! - [`rebalance`]: moving partitions, dry-run plans, and whether a node is safe to stop
 //! - [`peers`]: heartbeats, gossip and surveys
+//! - [`health`]: the findings that a node reports about itself
 //! - [`cluster`]: building a first view from a list of nodes and buckets
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 pub mod cluster;
+pub mod health;
 pub mod metadata;
 pub mod peers;
 pub mod placement;

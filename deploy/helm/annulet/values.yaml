@@ -1,9 +1,9 @@
 # The number of nodes. Before you lower it, decommission the nodes with the highest numbers.
 replicas: 3
 
-# Whether `helm install` runs a Job that founds the cluster. Turn it off with tools that render the
-# templates, such as Argo CD. See docs/operations/kubernetes.md#install-from-rendered-templates.
-foundAtInstall: true
+# Whether an install runs a Job that founds the cluster: true, false, or auto, which leaves it out
+# of rendered templates. See docs/operations/kubernetes.md#install-from-rendered-templates.
+foundAtInstall: auto
 
 image:
   # Push the image to a registry that your cluster can reach, and name it here.

@@ -92,7 +92,7 @@ pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
         }
         Notice::Erased(epoch) => tracing::info!(epoch, "finished the erasures up to this epoch"),
         Notice::Limits => meters.follow(view, &metrics.buckets),
-        Notice::Usage(bucket, usage, is_delayed) => meters.publish(bucket, usage, is_delayed),
+        Notice::Usage(bucket, usage) => meters.publish(bucket, usage),
         Notice::FullQuotas(full) => state.pipeline.ranges().full_quotas.store(full.into()),
         Notice::BrakeEased => meters.eased.notify_waiters(),
         Notice::Evicted(bucket, count) => meters.count_evictions(bucket, count),

@@ -4,7 +4,9 @@ use super::driver::with_local;
 use super::in_store;
 use crate::clock;
 use crate::state::State;
-use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport};
+use annulet_protocol::repair::status::{
+    FullRepair, LISTED_MAX, PurgeDelay, PurgeDelayCause, RepairReport,
+};
 use annulet_replica::workers::Kind;
 use std::sync::Arc;
 
@@ -13,22 +15,32 @@ pub(crate) fn published(state: &State) -> RepairReport {
     state.workers().repair.lock().report(clock::mono_ms())
 }
 
+/// The same, with the current number of recovering ranges, and the delays that fill quotas.
+pub(super) fn current(state: &State) -> RepairReport {
+    let mut report = published(state);
+    with_local(state, |local| {
+        report.recovering_ranges = local.recovering_ranges()
+    });
+    let mut delayed = state.meters.full_quotas();
+    delayed.retain(|bucket| state.workers().awaiting_safe_time.lock().contains(bucket));
+    let delay = |bucket| PurgeDelay::new(bucket, PurgeDelayCause::ExpiredInQuota, None);
+    report
+        .purge_delays
+        .splice(..0, delayed.into_iter().map(delay));
+    report.purge_delays.truncate(LISTED_MAX);
+    report
+}
+
 /// The whole repair status. `None`: the node is shutting down.
 pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
     in_store(state, |state| {
-        let mut report = published(state);
+        let mut report = current(state);
         report.node = state.node;
         report.workers = state.workers().statuses(clock::mono_ms());
-        with_local(state, |local| {
-            report.buckets = local.bucket_shares();
-            report.recovering_ranges = local.recovering_ranges();
-        });
+        with_local(state, |local| report.buckets = local.bucket_shares());
         for share in &mut report.buckets {
             state.meters.report(share);
         }
-        let delays = &mut report.purge_delays;
-        delays.splice(..0, state.meters.expiry_delays());
-        delays.truncate(LISTED_MAX);
         report
     })
     .await

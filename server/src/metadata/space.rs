@@ -4,41 +4,49 @@
 use super::reconcile::is_controller;
 use crate::peers::survey;
 use crate::state::State;
+use annulet_protocol::findings::Problem;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::MetadataAnswer;
-use annulet_protocol::survey::Problem;
+use annulet_replica::workers::Locked;
 use annulet_ring::rebalance::projection::{Disks, Projector};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The nodes that the latest checks have found, for the summary.
 #[derive(Debug, Default)]
-pub(crate) struct Shortages(Mutex<Vec<(NodeId, Problem)>>);
+pub(crate) struct Shortages {
+    without_room: Locked<BTreeSet<NodeId>>,
+    /// Those that will have no room before the rebalance ends.
+    overfilled: Locked<BTreeSet<NodeId>>,
+    unrebuildable: Locked<BTreeSet<NodeId>>,
+}
 
 impl Shortages {
     pub(crate) fn all(&self) -> Vec<(NodeId, Problem)> {
-        self.lock().clone()
+        let full = &*self.without_room.lock() | &self.overfilled.lock();
+        let full = full.into_iter().map(|node| (node, Problem::NoRoom));
+        let unrebuildable = self.unrebuildable.lock().clone().into_iter();
+        full.chain(unrebuildable.map(|node| (node, Problem::CannotRebuild)))
+            .collect()
     }
+}
 
-    /// Sets the nodes that have a problem, and returns those for which it is new.
-    fn replace(&self, problem: Problem, nodes: Vec<NodeId>) -> Vec<NodeId> {
-        let mut all = self.lock();
-        let before = all.extract_if(.., |(_, kind)| *kind == problem);
-        let before: std::collections::BTreeSet<_> = before.map(|(node, _)| node).collect();
-        all.extend(nodes.iter().map(|node| (*node, problem)));
-        nodes.into_iter().filter(|n| !before.contains(n)).collect()
-    }
-
-    /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, Vec<(NodeId, Problem)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// Replaces a set of nodes, and returns those that are new in it.
+fn replace(set: &Locked<BTreeSet<NodeId>>, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let mut set = set.lock();
+    let new = &nodes - &set;
+    *set = nodes;
+    new
 }
 
 /// Records the nodes to which the controller moves no partitions.
 pub(super) fn set_without_room(state: &State, nodes: Vec<NodeId>) {
     state.metrics.disk.without_room.set(nodes.len() as i64);
-    let new = state.metadata.shortages.replace(Problem::NoRoom, nodes);
+    let new = replace(
+        &state.metadata.shortages.without_room,
+        BTreeSet::from_iter(nodes),
+    );
     if let Some(node) = new.first() {
         tracing::warn!(
             %node,
@@ -56,18 +64,22 @@ pub(super) async fn run(state: &Arc<State>) {
         let pause_ms = state.limits.hello_ms.saturating_mul(ROUNDS) + nodes * NODE_MS;
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let view = state.view();
-        let mut found = Vec::new();
+        let (mut overfilled, mut found) = Default::default();
         if is_controller(state, &view) {
             let disks = disks(state).await;
-            let checking = move || Projector::new(&view, &disks).unrebuildable();
-            found = (tokio::task::spawn_blocking(checking).await).unwrap_or_default();
+            let checking = move || {
+                let projector = Projector::new(&view, &disks);
+                (projector.overfilled(&disks), projector.unrebuildable())
+            };
+            (overfilled, found) = (tokio::task::spawn_blocking(checking).await).unwrap_or_default();
         }
         let missing_bytes = found.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
         let gauge = &state.metrics.disk.rebuild_shortfall;
         gauge.set(i64::try_from(missing_bytes).unwrap_or(i64::MAX));
         let nodes = found.into_iter().map(|(node, _)| node).collect();
         let shortages = &state.metadata.shortages;
-        if let Some(node) = shortages.replace(Problem::CannotRebuild, nodes).first() {
+        *shortages.overfilled.lock() = overfilled.iter().map(|one| one.node).collect();
+        if let Some(node) = replace(&shortages.unrebuildable, nodes).first() {
             tracing::warn!(
                 %node,
                 address = address(state, *node),

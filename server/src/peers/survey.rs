@@ -4,13 +4,10 @@ use super::link::Reuse;
 use crate::state::State;
 use crate::{background, clock, metadata};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::DiskState;
 use annulet_protocol::metadata::{Copies, MetadataAnswer, MetadataQuestion};
-use annulet_protocol::repair::status::RepairLag;
 use annulet_protocol::route;
 use annulet_protocol::survey::{
-    ClusterSummary, NodeCopies, NodeGroup, NodeList, Problem, SurveyReply, SurveyRequest, Topic,
-    ZoneSummary,
+    ClusterSummary, NodeCopies, NodeGroup, NodeList, SurveyReply, SurveyRequest, Topic, ZoneSummary,
 };
 use annulet_ring::peers::survey::{BUDGET_MS, Request, Survey, is_asked, whole_cluster};
 use annulet_ring::rebalance::auto_remove::is_removable;
@@ -18,7 +15,6 @@ use annulet_ring::rebalance::cleanup;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -173,35 +169,10 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     summary.holds = state.metadata.holds.groups();
     summary.repair_lag_ms = repair.lags.iter().map(|lag| lag.lag_ms).max().unwrap_or(0);
     summary.copied_bytes_per_second = report.copied_bytes_per_second;
-    let disk = state.pipeline.disk().state();
-    let is_stalled = health.writes_delayed || health.writes_stopped;
-    let has_errors = health.background_errors > 0 || health.reclaim_suspended;
-    let is_ready = state.metadata.has_begun() && !state.stopping.load(Ordering::Acquire);
-    let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
-    let delays = state.meters.expiry_delays();
-    let has_one_way_link = state.peers.heartbeats().has_one_way_link();
-    let checks = [
-        (Problem::DiskFull, disk == DiskState::Full),
-        (Problem::DiskFilling, disk == DiskState::Filling),
-        (Problem::ClockSkew, !state.pipeline.trusts_clock()),
-        (Problem::WriteStall, is_stalled),
-        (Problem::StorageErrors, has_errors),
-        (Problem::NotReady, !is_ready),
-        (Problem::Recovering, repair.recovering_ranges > 0),
-        (Problem::RepairLag, is_lagging),
-        (Problem::MoveBlocked, !report.damaged.is_empty()),
-        (Problem::QuarantinedHints, health.quarantined_hints > 0),
-        (Problem::SlowDisk, health.slow_sync_ms > 0),
-        (Problem::ForwardingLag, health.forwarding_lag_ms > 0),
-        (
-            Problem::CertificateExpiry,
-            health.certificate_expires_at_ms.is_some(),
-        ),
-        (Problem::ExpiryDelayed, !delays.is_empty()),
-        (Problem::PeerUnreachable, has_one_way_link),
-    ];
-    let found = checks.into_iter().filter(|(_, is_found)| *is_found);
-    let own = found.map(|(problem, _)| (state.node, problem));
-    summary.problems = NodeGroup::all(own.chain(state.metadata.shortages.all()));
+    let own = health.findings.into_iter().flatten();
+    let own = own.map(|finding| (state.node, finding));
+    let shortages = state.metadata.shortages.all().into_iter();
+    let shortages = shortages.map(|(node, problem)| (node, problem.into()));
+    summary.add_findings(&Vec::from_iter(own.chain(shortages)));
     Some(summary)
 }

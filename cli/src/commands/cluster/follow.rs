@@ -75,13 +75,9 @@ async fn check(client: &Client) -> Result<Check, Error> {
 
 /// What is left to move, and what holds it up.
 async fn report(client: &Client, check: &Check) -> Result<Vec<String>, Error> {
-    let Check {
-        view,
-        members,
-        progress,
-    } = check;
+    let progress = &check.progress;
     let mut lines = Vec::from_iter((!progress.is_still()).then(|| status::still_to_do(progress)));
-    lines.extend(status::obstacles(client, view, members, progress).await?);
+    lines.extend(status::obstacles(client, &check.members).await?);
     Ok(lines)
 }
 

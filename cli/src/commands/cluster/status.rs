@@ -5,31 +5,31 @@ mod blocked;
 pub(crate) mod bucket_moves;
 mod dead_keys;
 mod features;
-mod health;
-pub(crate) mod problems;
+mod findings;
+pub(crate) mod poll;
 pub(crate) mod regions;
-pub(crate) mod remedies;
 mod repair;
 mod summary;
 mod unavailable;
 
-use crate::commands::membership::{is_replaced, name, short_name};
-use crate::commands::space::Outlook;
+pub(crate) use annulet_ring::health::wording::{counted, listed};
+
+use crate::commands::membership::short_name;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
-use annulet::admin::{FeatureStatus, RepairStatus};
-use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
-use annulet::{BucketPolicy, Client, Error};
-use annulet_protocol::regions::includes;
-use blocked::Blocked;
+use annulet::admin::{
+    BucketMoveStatus, MemberStatus, MoveProgress, NodeHealth, NodeId, Problem, Progress,
+    RepairStatus, View,
+};
+use annulet::{Client, Error};
 use clap::Args;
+use findings::Findings;
 use indicatif::BinaryBytes;
+use poll::Poll;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::time::Duration;
-use unavailable::Unavailable;
 
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
@@ -64,11 +64,6 @@ const NODES_LISTED: usize = 50;
 const ADDRESSES_LISTED: usize = 10;
 /// The most moves that the text output lists.
 const MOVES_LISTED: usize = 20;
-/// The most names in a list within a sentence.
-const NAMES_LISTED: usize = 3;
-/// Up to this many nodes get all questions at once, each over a connection of its own. Larger
-/// clusters get them in turn, to stay within the usual limit on open files.
-const ASKED_TOGETHER_MAX: usize = 170;
 
 pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let Some(pause) = args.watch else {
@@ -98,7 +93,7 @@ pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Resu
     let view = client.view();
     let is_large = view.members.len() > NODES_LISTED;
     // Programs rely on the list of members in the JSON output.
-    let condition = if args.summary || is_large && !args.all && !json {
+    let findings = if args.summary || is_large && !args.all && !json {
         summary::show(client, json).await?
     } else {
         show_all(client, json).await?
@@ -106,149 +101,72 @@ pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Resu
     if !args.check {
         return Ok(Exit::Done);
     }
-    let (label, exit) = match condition {
-        Condition {
-            has_outage: true, ..
-        } => ("outage", Exit::Failed),
-        Condition {
-            is_degraded: true, ..
-        } => ("degraded", Exit::NotFound),
-        Condition { .. } => ("healthy", Exit::Done),
-    };
+    let (label, exit) = findings.condition();
     if !json {
         output::line(&format!("check: {label}"))?;
     }
     Ok(exit)
 }
 
-/// The result of `--check`, in the dashboard's terms.
-struct Condition {
-    has_outage: bool,
-    is_degraded: bool,
-}
-
-async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
-    let ((members, repairs, features), holds) =
-        tokio::join!(ask(client), auto_remove::holds(client));
+async fn show_all(client: &Client, json: bool) -> Result<Findings, Failure> {
     let view = client.view();
-    let progress = Progress::of(&view, &members);
-    let lacking = under_replicated(&view);
-    let silent = problems::down_ids(&members);
-    let unknown = problems::unknown(client, &members, &repairs);
-    let unavailable = Unavailable::of(&view, &silent);
-    let blocked = Blocked::of(client, &view, &silent).await?;
-    let is_unwell = |node: &MemberStatus| node.state != UP || !problems::of_node(node).is_empty();
-    let condition = Condition {
-        has_outage: !unavailable.is_empty() || blocked.is_some(),
-        is_degraded: members.iter().any(is_unwell)
-            || unknown.is_some() && !client.is_scoped()
-            || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
+    let has_moves = !BucketMoveStatus::all(&view, None).is_empty();
+    let survey = poll::survey(client, has_moves || view.auto_remove().after_ms.is_some());
+    let (poll, features) = (Poll::take(client), client.feature_status());
+    let (poll, features, survey) = if view.members.len() <= poll::ASKED_TOGETHER_MAX {
+        tokio::join!(poll, features, survey)
+    } else {
+        (poll.await, features.await, survey.await)
     };
-    let reported = regions::summary_of(&members);
-    let bucket_moves = bucket_moves::ask(client, &view).await;
-    let dead_keys = dead_keys::of(&view, &repairs);
-    let outlook = Outlook::of(&view, &members);
+    let poll = poll?;
+    let Poll {
+        view,
+        members,
+        repairs,
+        summary,
+        ..
+    } = &poll;
+    let progress = Progress::of(view, members);
+    // An empty survey has no epoch.
+    let bucket_moves = BucketMoveStatus::all(view, Some(&survey).filter(|one| one.epoch > 0));
+    let dead_keys = dead_keys::of(view, repairs);
     if json {
-        let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
-        json["unavailable"] = unavailable.to_json(&view);
-        json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
-        json["purge_delays"] = repair::delays_json(&view, &repairs);
-        json["space"] = outlook.to_json(&view);
+        let mut json = to_json(&poll, &progress);
+        json["purge_delays"] = repair::delays_json(view, repairs);
+        json["space"] = poll.outlook.to_json(view);
         json["dead_keys"] = json!(dead_keys);
         json["features"] = features::to_json(&features);
-        json["auto_remove"] = auto_remove::to_json(&view, &holds);
+        json["auto_remove"] = auto_remove::to_json(view, &survey.holds);
         json["bucket_moves"] = bucket_moves::to_json(&bucket_moves);
-        regions::add_json(&mut json, &view, &reported);
-        return output::json(&json).map(|()| condition);
+        poll.findings.add_json(&mut json, view);
+        regions::add_json(&mut json, view, summary);
+        return output::json(&json).map(|()| poll.findings);
     }
-    let level = features.level;
-    let lag = repair::summary(&repairs);
-    let mut notes = vec![format!("feature level {level}, {lag}")];
-    notes.extend(regions::lines(&view, &reported));
-    notes.extend(problems::down(&view, &silent));
-    notes.extend(unknown);
-    notes.extend(features::holdouts(&features));
-    notes.extend(repair::problems(&view, &repairs));
-    notes.extend(problems::broken_links(&view, &members));
-    notes.extend(outlook.lines(&view));
-    notes.extend(dead_keys::lines(&dead_keys));
-    notes.extend(auto_remove::lines(&view, &holds));
-    notes.extend(super::plan::unused_now(&view));
-    notes.extend(bucket_moves::lines(&bucket_moves));
-    text(&view, &members, &notes, &progress, &lacking)?;
-    unavailable.show(&view)?;
-    blocked.iter().try_for_each(|one| one.show(&view))?;
-    Ok(condition)
-}
-
-/// Asks the nodes. A silent node delays questions that are asked together only once.
-async fn ask(client: &Client) -> (Vec<MemberStatus>, RepairStatus, FeatureStatus) {
-    let members = client.members();
-    let repairs = client.repair_status();
-    let features = client.feature_status();
-    if client.view().members.len() <= ASKED_TOGETHER_MAX {
-        return tokio::join!(members, repairs, features);
-    }
-    (members.await, repairs.await, features.await)
-}
-
-/// A bucket with more replicas than its smallest region has nodes.
-struct Lacking<'a> {
-    bucket: &'a BucketPolicy,
-    region: &'a str,
-    servers: usize,
-}
-
-fn under_replicated(view: &View) -> Vec<Lacking<'_>> {
-    // A lost node holds no data, although it stays a member until its replicas are rebuilt.
-    let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
-    let servers = |region: &str| members().filter(|m| m.region == region).count();
-    let regions = view.table.regions.iter().map(|table| table.region.as_str());
-    let sizes: Vec<_> = regions.map(|region| (servers(region), region)).collect();
-    let lacking = view.buckets.iter().filter_map(|bucket| {
-        let homes = view.bucket_regions(bucket.number);
-        let sizes = sizes.iter().filter(|(_, region)| includes(homes, region));
-        let &(servers, region) = sizes.min()?;
-        (usize::from(bucket.replicas) > servers).then_some(Lacking {
-            bucket,
-            region,
-            servers,
-        })
-    });
-    lacking.collect()
-}
-
-impl Lacking<'_> {
-    fn text(&self) -> String {
-        let BucketPolicy { name, replicas, .. } = self.bucket;
-        let place = match self.region {
-            "" => String::from("the cluster"),
-            region => format!("region {region}"),
-        };
-        let servers = counted(self.servers as u64, "node");
-        format!(
-            "under-replicated: bucket {name} asks for {replicas} replicas, {place} has {servers}; \
-             add nodes, or keep fewer replicas with `annulet bucket move`"
-        )
-    }
-}
-
-/// A count and its noun, as in "1 node" or "2 nodes".
-pub(crate) fn counted(count: u64, what: &str) -> String {
-    match count {
-        1 => format!("1 {what}"),
-        _ => format!("{count} {what}s"),
-    }
-}
-
-/// The first few names, and how many more there are.
-pub(in crate::commands) fn listed(names: &[impl Display]) -> String {
-    let first = names.iter().take(NAMES_LISTED).map(ToString::to_string);
-    let first = first.collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMES_LISTED) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
+    let states = members.iter().map(|member| member.state);
+    output::line(&heading(view, &up_summary(states)))?;
+    output::table(&rows(view, members))?;
+    let (level, lag) = (features.level, repair::summary(repairs));
+    let mut lines = vec![format!("feature level {level}, {lag}")];
+    lines.extend(features::holdouts(&features));
+    lines.extend(regions::lines(view, summary));
+    lines.extend(dead_keys::lines(&dead_keys));
+    lines.extend(auto_remove::lines(view, &survey.holds));
+    lines.extend(super::plan::unused_now(view));
+    lines.extend(bucket_moves::lines(&bucket_moves));
+    let down = members.iter().filter(|member| member.state == "down");
+    let error = |one: &MemberStatus| {
+        Some(format!(
+            "{}: {}",
+            short_name(view, one.id),
+            one.error.as_ref()?
+        ))
+    };
+    lines.extend(down.filter_map(error));
+    lines.iter().try_for_each(|line| output::line(line))?;
+    moving(view, &progress)?;
+    let lines = poll.findings.lines(view, |_| true);
+    lines.iter().try_for_each(|line| output::line(line))?;
+    Ok(poll.findings)
 }
 
 /// The addresses of the first few nodes, and how many more there are of `count` in all.
@@ -268,14 +186,16 @@ fn addresses(view: &View, nodes: &[NodeId]) -> Vec<Value> {
     nodes.iter().map(node).collect()
 }
 
-fn to_json(
-    view: &View,
-    members: &[MemberStatus],
-    repairs: &RepairStatus,
-    progress: &Progress,
-    lacking: &[Lacking<'_>],
-) -> Value {
-    let corrupt = corrupt(members);
+fn to_json(poll: &Poll, progress: &Progress) -> Value {
+    let Poll {
+        view,
+        members,
+        repairs,
+        ..
+    } = poll;
+    let reports = members.iter().filter_map(|member| member.report.as_ref());
+    let corrupt: BTreeSet<_> = reports.flat_map(|report| &report.damaged).collect();
+    let lacking = findings::under_replicated(view);
     let members: Vec<Value> = members
         .iter()
         .map(|member| {
@@ -289,9 +209,10 @@ fn to_json(
                 "region": member.region,
                 "share": member.share,
                 "stored_bytes": member.report.as_ref().map(|report| report.stored_bytes),
-                "health": member.health.as_ref().map(health::to_json),
+                "health": member.health.as_ref().map(health_json),
                 "repair": repair::member_json(repairs, member.id),
                 "error": member.error,
+                "findings": Vec::from_iter(poll.findings.of_node(member.id)),
             })
         })
         .collect();
@@ -314,7 +235,24 @@ fn to_json(
         "waits_for": progress.waits_for.keys().map(ToString::to_string).collect::<Vec<_>>(),
         "damaged": corrupt.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "members": members,
-        "under_replicated": lacking.iter().map(|one| &one.bucket.name).collect::<Vec<_>>(),
+        "under_replicated": lacking.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+    })
+}
+
+fn health_json(health: &NodeHealth) -> Value {
+    json!({
+        "writes_delayed": health.writes_delayed,
+        "writes_stopped": health.writes_stopped,
+        "background_errors": health.background_errors,
+        "reclaim_suspended": health.reclaim_suspended,
+        "log_lines_dropped": health.log_lines_dropped,
+        "quarantined_hints": health.quarantined_hints,
+        "slow_sync_ms": health.slow_sync_ms,
+        "forwarding_lag_ms": health.forwarding_lag_ms,
+        "certificate_expires_at_ms": health.certificate_expires_at_ms,
+        "disk_free_bytes": health.disk.map(|disk| disk.free_bytes),
+        "disk_total_bytes": health.disk.map(|disk| disk.total_bytes),
+        "lost_peers": health.lost_peers.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }
 
@@ -345,61 +283,23 @@ fn membership(view: &View, member: &MemberStatus) -> &'static str {
         .map_or("", |member| member.state.as_str())
 }
 
-/// Prints the status. `notes` are lines that follow the table of nodes.
-fn text(
-    view: &View,
-    members: &[MemberStatus],
-    notes: &[String],
-    progress: &Progress,
-    lacking: &[Lacking<'_>],
-) -> Result<(), Failure> {
-    let states = members.iter().map(|member| member.state);
-    output::line(&heading(view, &up_summary(states)))?;
-    for one in lacking {
-        output::line(&one.text())?;
-    }
-    output::table(&rows(view, members))?;
-    notes.iter().try_for_each(|line| output::line(line))?;
-    for member in members {
-        for problem in problems::of_node(member) {
-            output::line(&format!("{}: {problem}", short_name(view, member.id)))?;
-        }
-    }
-    moving(view, progress)?;
-    let lines = awaited_nodes(view, members, progress);
-    lines.iter().try_for_each(|line| output::line(line))
-}
-
-/// One line for each node that a move or a decommission waits for.
-fn awaited_nodes(view: &View, members: &[MemberStatus], progress: &Progress) -> Vec<String> {
-    let mut lines = waits_for(view, progress);
-    let corrupt = corrupt(members).into_iter();
-    lines.extend(corrupt.filter_map(|id| view.member(id)).map(unreadable));
-    let down = members.iter().filter(|one| one.state == "down");
-    let emptied = down.filter(|one| membership(view, one) == "leaving" && one.share == 0.0);
-    lines.extend(emptied.map(|one| pending_handoff(view, one.id)));
-    lines
-}
-
 /// Everything that holds up a rebalance or a decommission, in the words of the status.
 pub(super) async fn obstacles(
     client: &Client,
-    view: &View,
     members: &[MemberStatus],
-    progress: &Progress,
 ) -> Result<Vec<String>, Error> {
-    let down = members.iter().filter(|member| member.state == "down");
-    let down: Vec<_> = down.map(|member| member.id).collect();
-    let mut lines = awaited_nodes(view, members, progress);
-    lines.extend(Outlook::of(view, members).obstacles(view));
-    lines.extend(Unavailable::of(view, &down).voters_line(view));
-    let blocked = Blocked::of(client, view, &down).await?;
-    lines.extend(
-        blocked
-            .iter()
-            .flat_map(|one| one.lines(view.table.partitions)),
-    );
-    Ok(lines)
+    use Problem::{DecommissionBlocked, MoveBlocked, MovesWaiting, NoRoom, NoVoterMajority};
+    let poll = Poll::of(client, members.to_vec(), RepairStatus::default()).await?;
+    let obstacles = [
+        NoVoterMajority,
+        DecommissionBlocked,
+        MovesWaiting,
+        MoveBlocked,
+        NoRoom,
+    ];
+    Ok(poll
+        .findings
+        .lines(&poll.view, |problem| obstacles.contains(&problem)))
 }
 
 /// The first line of the status.
@@ -486,69 +386,6 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
     }
 }
 
-/// One line for each unreachable node that moves are waiting for.
-pub(crate) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
-    let nodes = progress.waits_for.iter();
-    nodes
-        .map(|(id, moves)| waiting(view, *id, *moves))
-        .collect()
-}
-
-/// Advice on such a node. If only this client cannot reach it, the moves still proceed.
-fn waiting(view: &View, id: NodeId, moves: usize) -> String {
-    let moves = match moves {
-        1 => String::from("1 move needs"),
-        more => format!("{more} moves need"),
-    };
-    let remedy = if is_replaced(view, id) {
-        "its address is taken, so if it is not decommissioned shortly"
-    } else {
-        "if the other nodes cannot reach it either, restart it; if it is permanently lost"
-    };
-    format!(
-        "{moves} {}, which is unreachable from this client: {remedy}, run `annulet node leave \
-         {id}`",
-        name(view, id)
-    )
-}
-
-/// The nodes whose corrupt data blocks a move.
-fn corrupt(members: &[MemberStatus]) -> BTreeSet<NodeId> {
-    let reports = members.iter().filter_map(|member| member.report.as_ref());
-    let corrupt = reports.flat_map(|report| &report.damaged);
-    corrupt.copied().collect()
-}
-
-/// Advice on a node whose corrupt data blocks a move.
-fn unreadable(member: &Member) -> String {
-    let Member { id, address, .. } = member;
-    let to_do = if member.state.is_to_go() {
-        "stop it once nothing else is moving; the status then shows what would be lost and how \
-             to continue"
-            .into()
-    } else {
-        format!("decommission it with `annulet node leave {id}`")
-    };
-    format!(
-        "CORRUPT: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
-         the move is still blocked in an hour, {to_do}"
-    )
-}
-
-/// Explains why an unreachable node without partitions is still a member.
-fn pending_handoff(view: &View, id: NodeId) -> String {
-    let remedy = if is_replaced(view, id) {
-        "; it is removed"
-    } else {
-        ", but is unreachable from this client: restart it now, because it may still have data to \
-         hand off; it is removed anyway"
-    };
-    format!(
-        "{} is being decommissioned and holds no partitions{remedy} after ten minutes at most",
-        name(view, id)
-    )
-}
-
 /// One line with the remaining work of the rebalance and its estimated duration.
 pub(super) fn still_to_do(progress: &Progress) -> String {
     let mut parts = Vec::new();
@@ -588,15 +425,12 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
 fn up_summary<'a>(states: impl Iterator<Item = &'a str> + Clone) -> String {
     let all = states.clone().count();
     let count = |state: &str| states.clone().filter(|each| *each == state).count();
-    let up = format!("{} of {all} nodes up", count(UP));
-    match count(FULL) {
+    let up = format!("{} of {all} nodes up", count("up"));
+    match count("full") {
         0 => up,
         full => format!("{up}, {full} with a full disk"),
     }
 }
-
-const UP: &str = "up";
-const FULL: &str = "full";
 
 #[cfg(test)]
 mod tests {
@@ -606,7 +440,7 @@ mod tests {
     use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
-    fn three_nodes() -> View {
+    pub(super) fn three_nodes() -> View {
         let member = |id| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{id}:7400"),
@@ -620,43 +454,6 @@ mod tests {
     }
 
     #[test]
-    fn replaced_node_is_named_with_its_replacement_and_never_gets_a_restart() {
-        let mut view = three_nodes();
-        let [_, old, new] = [1, 2, 3].map(NodeId);
-        view.members[2].address = "kv-2:7400".into();
-        let advice = |view: &View| {
-            let voters = Unavailable::of(view, &[NodeId(1), old]).voters_line(view);
-            let voters = voters.unwrap().replace("Restart them: kv-1:7400.", "");
-            [waiting(view, old, 1), pending_handoff(view, old), voters]
-        };
-        for (state, relation) in [
-            (MemberState::Active, "shared with"),
-            (MemberState::Leaving, "replaced by"),
-        ] {
-            view.members[1].state = state;
-            for line in advice(&view) {
-                let name = format!("node {old} (kv-2:7400, {relation} node {new})");
-                assert!(line.contains(&name), "{line}");
-                assert!(!line.to_lowercase().contains("restart"), "{line}");
-            }
-        }
-        assert_eq!(short_name(&view, new), format!("node {new} (kv-2:7400)"));
-        assert_eq!(crate::commands::membership::peers_advice(&view, old), None);
-    }
-
-    #[test]
-    fn lost_node_does_not_count_toward_the_replication_factor() {
-        let mut view = three_nodes();
-        assert!(under_replicated(&view).is_empty());
-        view.members[2].state = MemberState::Lost;
-        let said = under_replicated(&view)[0].text();
-        assert!(
-            said.contains("asks for 3 replicas, the cluster has 2 nodes; add nodes"),
-            "{said}"
-        );
-    }
-
-    #[test]
     fn node_with_a_full_disk_is_counted_separately() {
         let check = |states: &[&str], expected: &str| {
             assert_eq!(up_summary(states.iter().copied()), expected);
@@ -667,38 +464,6 @@ mod tests {
             "1 of 3 nodes up, 1 with a full disk",
         );
         check(&["stopping"], "0 of 1 nodes up");
-    }
-
-    #[test]
-    fn advice_for_a_corrupt_node_depends_on_its_membership_state() {
-        let said = |state| {
-            unreadable(&Member {
-                id: NodeId(3),
-                address: "kv-3:7400".into(),
-                capacity: 1,
-                zone: String::new(),
-                region: String::new(),
-                state,
-            })
-        };
-        let leave = "`annulet node leave 0000000000000003`";
-        assert!(said(MemberState::Active).ends_with(leave));
-        let leaves = said(MemberState::Leaving);
-        assert!(
-            leaves.contains("stop it once nothing else is moving"),
-            "{leaves}"
-        );
-    }
-
-    #[test]
-    fn waiting_moves_are_reported_with_count_node_and_advice() {
-        let advice = "node 0000000000000003 (kv-3:7400), which is unreachable from this client: \
-                      if the other nodes cannot reach it either, restart it; if it is permanently \
-                      lost, run `annulet node leave 0000000000000003`";
-        for (moves, need) in [(1, "1 move needs"), (12, "12 moves need")] {
-            let said = waiting(&three_nodes(), NodeId(3), moves);
-            assert_eq!(said, format!("{need} {advice}"));
-        }
     }
 
     #[test]
@@ -722,12 +487,9 @@ mod tests {
         };
         view.table.joint = (0..16).map(joint).collect();
         expect_shown(&heading(&view, &up_summary(["up"; 4].into_iter())));
-        expect_shown(&under_replicated(&view)[0].text());
+        expect_shown(&findings::under_replicated(&view)[0].1.to_string());
         expect_shown(&rows(&view, &[])[0].join("  "));
         expect_shown(&MOVE_COLUMNS.join("  "));
-        expect_shown(&waiting(&three_nodes(), NodeId(3), 12));
-        expect_shown(&unreadable(&view.members[2]));
-        expect_shown(&pending_handoff(&three_nodes(), NodeId(3)));
 
         let mib = |hundredths: u64| Some(hundredths * (1 << 20) / 100);
         let mut progress = Progress::default();

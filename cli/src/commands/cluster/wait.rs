@@ -7,8 +7,10 @@ use crate::commands::membership::{name, short_name};
 use crate::commands::space::Outlook;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
+use annulet::admin::Problem;
 use annulet::admin::{BucketMoveStatus, MemberState, MemberStatus, Progress, View};
 use annulet::{Client, Error, ErrorKind, Reason};
+use annulet_ring::health::broken_link;
 use clap::Args;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -112,7 +114,7 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     let progress = Progress::of(&view, &members);
     let found = membership_obstacle(&view, nodes)
         .or_else(|| some_of(unwell))
-        .or_else(|| status::problems::broken_links(&view, &members).pop())
+        .or_else(|| members.iter().find_map(|member| cut_link(&view, member)))
         .or_else(|| bucket_move(&view))
         .or_else(|| (!progress.is_still()).then(|| rebalancing(&view, &progress, &members)))
         .or_else(|| (view.point() != before.point()).then(|| "the cluster is changing".into()));
@@ -127,6 +129,13 @@ async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error
     Ok(some_of(
         recovering.map(|member| format!("{} is recovering", member.address)),
     ))
+}
+
+/// The first peer that a node cannot reach.
+fn cut_link(view: &View, member: &MemberStatus) -> Option<String> {
+    let mut lost = member.health.as_ref()?.lost_peers.iter();
+    let peer = lost.find(|peer| view.member(**peer).is_some())?;
+    Some(format!("{}: {}", member.address, broken_link(view, *peer)))
 }
 
 /// An erasure moves nothing, so it is no obstacle.
@@ -155,7 +164,10 @@ fn rebalancing(view: &View, progress: &Progress, members: &[MemberStatus]) -> St
         let warning = member.error.as_ref()?;
         Some(format!("{}: {warning}", short_name(view, member.id)))
     });
-    let warnings = warnings.chain(Outlook::of(view, members).obstacles(view));
+    let disks = Outlook::of(view, members).findings().into_iter();
+    let full = disks.filter(|(_, finding)| finding.problem == Problem::NoRoom);
+    let warnings =
+        warnings.chain(full.map(|(id, finding)| format!("{}: {finding}", short_name(view, id))));
     some_of(warnings).map_or(left.clone(), |warnings| format!("{left}; {warnings}"))
 }
 

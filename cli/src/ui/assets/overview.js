@@ -22,35 +22,20 @@ export function showOverview(status) {
  * @param {Status} status
  * @returns {[label: string, tone: string]}
  */
-export function health({ nodes, outages, warnings, unknown, rebalance }) {
+export function health({ nodes, condition, findings, rebalance }) {
   if (nodes.every(isDown)) return ['Unreachable', 'bad']
-  if (outages.length > 0) return ['Outage', 'bad']
-  const hasProblems = warnings.length > 0 || nodes.some((node) => node.problems.length > 0)
-  if (hasProblems) return ['Degraded', 'warning']
-  if (unknown !== null) return ['Health unknown', 'warning']
+  if (condition === 'outage') return ['Outage', 'bad']
+  if (condition === 'degraded') return ['Degraded', 'warning']
+  if (findings.some((one) => one.problem === 'health_unknown')) return ['Health unknown', 'warning']
   return rebalance ? ['Rebalancing', 'busy'] : ['Healthy', 'good']
 }
 
 /** @param {Status} status */
-function problems({ nodes, down, outages, warnings, unknown }) {
-  const ailing = nodes.filter((node) => !isDown(node)).flatMap((node) => {
-    return node.problems.map((problem) => ({ node, problem }))
-  })
-  const alike = [...Map.groupBy(ailing, ({ problem }) => problem)].map(([problem, found]) => {
-    return `${listed(found.map(({ node }) => node))}: ${problem}`
-  })
-  if (alike.length > KINDS_MAX) {
-    const more = alike.splice(KINDS_MAX).length
-    alike.push(`and ${more} more; choose "Problems only" in the table of nodes`)
-  }
+function problems({ nodes, findings }) {
   const reason = nodes.every(isDown) ? nodes[0]?.problems[0] : null
   const cutOff = `No node answers (${reason}); check the nodes, the network and the profile`
-  const critical = [...(reason ? [cutOff] : []), ...down, ...outages]
-  const minor = [...(unknown ? [unknown] : []), ...alike, ...warnings]
-  return [
-    ...critical.map((text) => problem(text, 'bad')),
-    ...minor.map((text) => problem(text, 'warning')),
-  ]
+  const lines = findings.map(({ text, kind }) => problem(text, TONES[kind]))
+  return reason ? [problem(cutOff, 'bad'), ...lines] : lines
 }
 
 /**
@@ -59,13 +44,6 @@ function problems({ nodes, down, outages, warnings, unknown }) {
  */
 function problem(text, tone) {
   return html('li', { class: tone }, ...withCode(text))
-}
-
-/** @param {Member[]} nodes */
-function listed(nodes) {
-  const names = nodes.map((node) => node.address).sort(format.compareNames)
-  const more = names.splice(NAMES_MAX).length
-  return names.join(', ') + (more > 0 ? ` and ${format.count(more)} more` : '')
 }
 
 /** @param {Status} status */
@@ -195,8 +173,7 @@ function max(values) {
   return values.reduce((top, value) => (value === null ? top : Math.max(top ?? 0, value)), null)
 }
 
-const NAMES_MAX = 3
-const KINDS_MAX = 10
+const TONES = { outage: 'bad', degradation: 'warning', note: 'busy' }
 
 const problemList = byId('problems', HTMLElement)
 const rebalanceCard = byId('rebalance', HTMLElement)

@@ -7,14 +7,11 @@ export interface Status {
   cluster: string
   epoch: number
   partitions: number
-  /** The lines about nodes that are down. */
-  down: string[]
-  /** Why the problems of some nodes that are ready could not be read. */
-  unknown: string | null
+  condition: 'healthy' | 'degraded' | 'outage'
+  /** The list of `annulet cluster status`, the most serious first. */
+  findings: { kind: 'outage' | 'degradation' | 'note'; problem: string; text: string }[]
   /** Why the workers and the buckets' sizes lack the figures of some nodes. */
   unreported: string | null
-  outages: string[]
-  warnings: string[]
   nodes: Member[]
   rings: Ring[]
   rebalance: Rebalance | null

@@ -1,9 +1,10 @@
 //! The progress of bucket moves and erasures, from a view and a summary.
 
 use annulet_protocol::erasure::Erasure;
+use annulet_protocol::findings::Problem;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::regions::includes;
-use annulet_protocol::survey::{ClusterSummary, NAMED_MAX, Problem};
+use annulet_protocol::survey::{ClusterSummary, NAMED_MAX};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata::moves;
 use annulet_ring::placement::layout::Layout;

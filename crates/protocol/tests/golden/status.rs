@@ -2,6 +2,7 @@
 
 use super::hex;
 use annulet_protocol::codec::encode;
+use annulet_protocol::findings::Problem;
 use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::message::{DiskState, Heartbeat};
@@ -192,6 +193,7 @@ fn health_travels_beside_the_fields_that_older_releases_know() {
     assert_eq!(StatusReply::decode(&encode(&report)).unwrap(), reply);
     let mut health = NodeHealth::default();
     health.background_errors = 3;
+    health.findings = Some(vec![Problem::ClockSkew.into()]);
     reply.health = Some(health);
     assert_eq!(StatusReply::decode(&encode(&reply)).unwrap(), reply);
     assert_eq!(StatusReport::decode(&encode(&reply)).unwrap(), report);

@@ -5,6 +5,7 @@
 
 use super::{SEEK, Share};
 use crate::repair::anti_entropy::Local;
+use crate::repair::fingerprints::Totals;
 use crate::repair::sweep::{Cutoff, Found, STRONG_BYTES_MIN};
 use crate::rules::RequestContext;
 use crate::storage::Store;
@@ -37,6 +38,7 @@ pub struct ExpirySearch {
     next_passes_ms: u64,
     passes: VecDeque<Pass>,
     searched: BTreeMap<RangeId, Searched>,
+    awaiting_safe_time: BTreeSet<u32>,
 }
 
 #[derive(Debug)]
@@ -113,6 +115,11 @@ impl ExpirySearch {
         )
     }
 
+    /// The buckets in which it has seen expired values that stay because safe time is behind.
+    pub fn awaiting_safe_time(&self) -> &BTreeSet<u32> {
+        &self.awaiting_safe_time
+    }
+
     /// The ranges that the passes in progress have yet to search.
     pub fn ranges_left(&self) -> u64 {
         let left = self.passes.iter().map(|pass| pass.share.ranges.len());
@@ -185,6 +192,20 @@ impl ExpirySearch {
         let is_wanted = |bucket| buckets.contains(&bucket) || of_ranges.contains(&bucket);
         self.searched
             .retain(|range, _| is_wanted(range.bucket) && local.totals(*range).is_some());
+        // While space is short, a range is also read to tell whether any of its values are overdue.
+        let is_delayed = floor_ms_max == u64::MAX && delay_ms(local.context).is_some();
+        let due_ms = if is_delayed {
+            local.context.now_ms
+        } else {
+            until_ms
+        };
+        let may_be_due = |totals: &Totals| totals.expiring > 0 && totals.due.millis() <= due_ms;
+        let awaiting = self.searched.iter().filter(|(range, last)| {
+            is_delayed
+                && last.first_expiry_ms <= due_ms
+                && local.totals(**range).as_ref().is_some_and(may_be_due)
+        });
+        self.awaiting_safe_time = awaiting.map(|(range, _)| range.bucket).collect();
         let is_idle = |bucket| self.passes.iter().all(|pass| pass.bucket != bucket);
         for (bucket, mut share) in Share::all(local, |bucket| is_wanted(bucket) && is_idle(bucket))
         {
@@ -202,7 +223,7 @@ impl ExpirySearch {
                 let is_clean = self.searched.get(range).is_some_and(|last| {
                     last.fingerprint == Some(totals.fingerprint) && last.first_expiry_ms > until_ms
                 });
-                totals.expiring > 0 && totals.due.millis() <= until_ms && !is_clean
+                may_be_due(&totals) && !is_clean
             });
             if !share.ranges.is_empty() {
                 let current = None;

@@ -186,7 +186,7 @@ impl Eviction {
                 let simulated =
                     simulated.map(|(quota, cache)| if limit.evict { cache } else { quota });
                 let max_bytes = simulated.unwrap_or(limit.max_bytes);
-                plan.notify(limited.measure(node, bucket, max_bytes, limit.evict));
+                plan.notify(limited.measure(node, bucket, max_bytes));
                 let headroom = limited.usage.headroom();
                 if limit.evict && node.shared.brake.lock().set_headroom(bucket, headroom) {
                     plan.notify(Notice::BrakeEased);
@@ -302,21 +302,14 @@ impl Eviction {
 }
 
 impl Limited {
-    fn measure<S>(
-        &mut self,
-        node: &Node<'_, S>,
-        bucket: u32,
-        max_bytes: u64,
-        evicts: bool,
-    ) -> Notice {
+    fn measure<S>(&mut self, node: &Node<'_, S>, bucket: u32, max_bytes: u64) -> Notice {
         let local = &node.local;
         let share = self.evictor.share();
         let measured = Some((local.fingerprints.version(bucket), max_bytes));
         if std::mem::replace(&mut self.measured, measured) != measured {
             self.usage = share.usage(local, max_bytes);
         }
-        let is_delayed = !evicts && self.usage.is_full() && share.awaits_safe_time(local);
-        Notice::Usage(bucket, self.usage, is_delayed)
+        Notice::Usage(bucket, self.usage)
     }
 }
 

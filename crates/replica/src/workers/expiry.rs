@@ -86,6 +86,8 @@ impl Worker for EarlyExpiry {
             .0
             .step_with_ranges(&node.local, is_short, &ranges, kept_ms);
         plan.set_backlog(self.0.ranges_left());
+        let awaiting = self.0.awaiting_safe_time();
+        node.shared.awaiting_safe_time.lock().clone_from(awaiting);
         let Some(found) = found else {
             return Ok(Pace::idle(POLL_MS));
         };

@@ -162,8 +162,8 @@ pub enum Notice {
     Erased(u64),
     /// The size limits are those of the step's view from now on.
     Limits,
-    /// The size of the node's share of a bucket, and whether safe time delays its expiry.
-    Usage(u32, Usage, bool),
+    /// The size of the node's share of a bucket.
+    Usage(u32, Usage),
     /// The quotas that are full.
     FullQuotas(Vec<FullQuota>),
     /// Writers that [wait](super::Shared::admit) may now be admitted.

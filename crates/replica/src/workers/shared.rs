@@ -50,6 +50,8 @@ pub struct Shared {
     pub(super) brake: Locked<Brake>,
     /// The buckets that have nearly reached their quota.
     pub(super) short: Locked<BTreeSet<u32>>,
+    /// Those of them with expired values that stay because safe time is behind.
+    pub awaiting_safe_time: Locked<BTreeSet<u32>>,
     /// The storage keys of the corrupt records that were found since the last check.
     pub(super) corrupt: Locked<Vec<Bytes>>,
     /// The ranges to purge, if anti-entropy has listed them again.

@@ -139,14 +139,17 @@ impl Heartbeats {
         lost.map(|(node, _)| *node)
     }
 
-    /// Whether a lost peer is running, but the link to it works in only one direction.
-    pub fn has_one_way_link(&self) -> bool {
+    /// The lost peers that are running, because the link to them works in one direction.
+    pub fn one_way_peers(&self) -> Vec<NodeId> {
         let is_running = |node| {
             let neighbor = self.place(node).map(|at| self.neighbors[at]);
             neighbor.is_some_and(|one| one.rounds <= ROUNDS_UNTIL_PROBED)
         };
-        let mut failing = self.failing.iter();
-        failing.any(|(node, one)| one.is_heard && is_running(*node))
+        let heard = self.failing.iter().filter(|(_, one)| one.is_heard);
+        heard
+            .map(|(node, _)| *node)
+            .filter(|node| is_running(*node))
+            .collect()
     }
 
     /// The silent neighbors, sorted by id.
@@ -217,9 +220,9 @@ mod tests {
             heartbeats.handle_failure(peer)
         };
         assert_eq!([fail(), fail(), fail()], [false, true, false]);
-        assert!(!heartbeats.has_one_way_link());
+        assert!(heartbeats.one_way_peers().is_empty());
         assert!(heartbeats.handle_heartbeat(peer) && !heartbeats.handle_heartbeat(peer));
-        assert!(heartbeats.lost().eq([peer]) && heartbeats.has_one_way_link());
+        assert!(heartbeats.lost().eq([peer]) && heartbeats.one_way_peers() == [peer]);
         assert!(heartbeats.handle_answer(peer) && !heartbeats.handle_answer(peer));
         assert_eq!(heartbeats.lost().count(), 0);
     }

@@ -217,6 +217,17 @@ impl<'a> Projector<'a> {
         Ok(Projection { nodes })
     }
 
+    /// The nodes that cannot take the data that is due to them. `disks` are the projector's.
+    pub fn overfilled(&self, disks: &Disks) -> Vec<NodeSpace> {
+        let limit = Limit::of(self.view, &[], disks);
+        let mut nodes = self
+            .after(&[])
+            .map(|now| now.nodes(limit))
+            .unwrap_or_default();
+        nodes.retain(|node| !node.fits());
+        nodes
+    }
+
     /// Those of the largest nodes whose data could not be rebuilt if they died now, each with the
     /// bytes that would find no space. Where replicas cannot leave their zone, each zone has a
     /// largest node.

@@ -67,3 +67,17 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{/*
+Not empty if this release founds the cluster. Tools that render the templates take every sync for an
+install. They have no connection to Kubernetes, so a lookup returns not even an empty list.
+*/}}
+{{- define "annulet.founds" -}}
+{{- if .Release.IsInstall -}}
+{{- if ne (toString .Values.foundAtInstall) "auto" -}}
+{{- if .Values.foundAtInstall }}yes{{ end -}}
+{{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace "" -}}
+yes
+{{- end -}}
+{{- end -}}
+{{- end }}

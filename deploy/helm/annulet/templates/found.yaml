@@ -1,4 +1,4 @@
-{{- if and .Release.IsInstall .Values.foundAtInstall }}
+{{- if include "annulet.founds" . }}
 {{- $name := include "annulet.name" . -}}
 # Pods with empty volumes found a cluster only while this Job runs. It is not a hook: with --wait,
 # Helm runs a post-install hook only once the pods are ready, which needs the founding. It has no

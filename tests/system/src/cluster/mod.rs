@@ -2,7 +2,7 @@
 //!
 //! # Layout
 //! - this file: the cluster fixture; `node`: one node and its process
-//! - `growth`: joining and replacing nodes
+//! - `growth`: joining and replacing nodes; `findings`: the views of a cluster's health
 //! - [`calls`]: common requests; [`disk`]: small disks; [`load`]: load generators
 //! - [`checks`]: client processes whose history is checked; [`counting`]: concurrent counters
 //! - [`relay`]: a proxy that delays, drops and refuses traffic
@@ -20,6 +20,7 @@ pub mod counting;
 pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod dns;
+mod findings;
 pub mod frames;
 mod growth;
 pub mod load;

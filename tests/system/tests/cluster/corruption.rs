@@ -170,6 +170,23 @@ async fn flipped_bits_are_detected_and_restored_from_the_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_records_degrade_the_cluster_while_they_wait_for_repair() {
+    let mut cluster = start_and_kill_victim().await;
+    let path = store(&cluster);
+    flush(&path);
+    for file in files(&path, "blob") {
+        flip(&file, |length| length / 2);
+    }
+    let config = cluster.directory().join(format!("server-{VICTIM}.toml"));
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(config, text.replace("damage_wait_ms = 1\n", "")).unwrap();
+    cluster.restart(VICTIM).await;
+    cluster
+        .expect_findings("degraded", &["corrupt_records"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_node_without_peers_serves_only_intact_records() {
     let mut cluster = start_and_kill_victim().await;
     let path = store(&cluster);

@@ -63,7 +63,7 @@ async fn the_status_is_degraded_while_a_node_cannot_resolve_its_peers() {
     assert!(cluster.stop(2));
     cluster.cut_dns_of(2);
     cluster.restart(2).await;
-    let line = format!("{} cannot reach", cluster.address(2));
+    let line = format!("{}: cannot reach", cluster.address(2));
     until_within(2 * TIMEOUT, "the status names the node", async || {
         let (code, text) = cluster.cli("cluster status --check");
         code == Some(1) && text.contains(&line)

@@ -127,6 +127,9 @@ async fn long_tier_accepting_a_disk_loss_drops_only_unreplicated_keys() {
         status.contains("BLOCKED")
     })
     .await;
+    cluster
+        .expect_findings("outage", &["decommission_blocked"])
+        .await;
     let (_, status) = run(&cluster, &["status"]);
     for bucket in ["bucket one (replicas 1)", "bucket two (replicas 2)"] {
         assert!(status.contains(bucket), "{status}");

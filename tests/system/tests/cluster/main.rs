@@ -17,6 +17,7 @@ mod disk;
 #[cfg(target_os = "linux")]
 mod dns;
 mod example;
+mod findings;
 mod gathered;
 mod gossip;
 mod group_limit;

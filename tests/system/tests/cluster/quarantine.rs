@@ -12,10 +12,10 @@ use annulet_protocol::siblings::message::Merge;
 use annulet_protocol::siblings::{self, Actor, Siblings};
 use annulet_protocol::timestamp::Stamp;
 use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_at};
-use annulet_tests::cluster::{Cluster, Options, binary, connect_tcp, wire};
+use annulet_tests::cluster::{Cluster, Options, binary, wire};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write as _};
+use std::io::{BufRead, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -266,37 +266,16 @@ fn finish(child: Child, code: i32, expected: &str) -> String {
     text
 }
 
-/// The problems that the dashboard shows for the first node.
-async fn dashboard_problems(fixture: &Fixture) -> String {
-    let mut ui = Running(fixture.spawn("--json ui --listen 127.0.0.1:0"));
-    let link = BufReader::new(ui.0.stdout.as_mut().unwrap()).lines().next();
-    let link: Value = serde_json::from_str(&link.unwrap().unwrap()).unwrap();
-    let link = link["url"].as_str().unwrap().trim_start_matches("http://");
-    let (address, token) = link.split_once("/#token=").unwrap();
-    let call = async |route: &str, token: &str| -> Value {
-        let request = format!(
-            "{route} HTTP/1.1\r\nhost: {address}\r\nauthorization: Bearer {token}\r\n\
-             connection: close\r\n\r\n"
-        );
-        let mut stream = connect_tcp(address).await;
-        let mut reply = String::new();
-        stream.write_all(request.as_bytes()).await.unwrap();
-        stream.read_to_string(&mut reply).await.unwrap();
-        serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap_or_default()
-    };
-    let session = call("POST /api/session", token).await;
-    let status = || call("GET /api/status", session["secret"].as_str().unwrap());
-    until("the first poll", async || !status().await.is_null()).await;
-    status().await["nodes"][0]["problems"].to_string()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quarantined_hints_are_reported_until_an_admin_discards_them() {
     let (it, [first, second]) = Fixture::with_hints().await;
     let line = format!("{}: quarantined hints: 2;", it.cluster.address(0));
     it.check("cluster status", 0, &line);
     it.check("cluster status --json", 0, r#""quarantined_hints":2"#);
-    let shown = dashboard_problems(&it).await;
+    let shown = it
+        .cluster
+        .expect_findings("degraded", &["quarantined_hints"])
+        .await;
     assert_eq!(shown.matches("quarantined hints: 2;").count(), 1, "{shown}");
     let metric = || wire::metric_of(&it.cluster, 0, "annulet_hints_aside");
     until("the alert's metric", async || metric().await > 1.0).await;
@@ -339,16 +318,6 @@ async fn quarantined_hints_are_reported_until_an_admin_discards_them() {
             .contains("quarantined")
     );
     assert!(it.values(LWW, &first).await.is_empty());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long tier"]
-async fn long_tier_the_summary_names_the_nodes_with_quarantined_hints() {
-    let (it, [_]) = Fixture::with_hints().await;
-    let node = it.cluster.address(0);
-    let line = format!("quarantined hints: {node}; run `annulet cluster hints`\n");
-    it.check("cluster status --summary", 0, &line);
-    it.check("cluster status --summary --json", 0, "quarantined_hints");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

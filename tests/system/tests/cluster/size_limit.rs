@@ -45,7 +45,7 @@ async fn stored(cluster: &Cluster, node: usize, admin: &Client, name: &str) -> O
 }
 
 /// Puts new keys until one is refused by every replica.
-async fn fill(bucket: &Bucket, prefix: &str, options: &WriteOptions) -> Error {
+pub(crate) async fn fill(bucket: &Bucket, prefix: &str, options: &WriteOptions) -> Error {
     for number in 0..100 * PAGES {
         let put = bucket
             .put_with(format!("{prefix}{number}"), PAGE, options)
@@ -221,18 +221,35 @@ async fn long_tier_expired_values_that_wait_for_safe_time_are_named_with_the_rem
     let mut cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     let bucket = create(&admin, "quota", quota(Mode::Lww)).await;
+    // Its values stay live, but tombstones are due in its ranges.
+    let lasting = create(&admin, "lasting", quota(Mode::Lww)).await;
+    for number in 0..PAGES {
+        lasting.delete(format!("page{number}")).await.unwrap();
+    }
     (0..3).for_each(|node| assert!(cluster.stop(node)));
     sleep_until(Instant::now() + Duration::from_secs(20)).await;
     cluster.start_all().await;
-    let error = fill(&bucket, "page", &expiring(Duration::from_secs(1))).await;
-    assert!(error.message().contains("trust-clocks"), "{error}");
-    for args in [&[][..], &["--summary"]] {
-        until("the status gives the cause and remedy", async || {
-            let (code, text) = cluster.status(args);
-            code == Some(1) && text.contains("expired values fill") && text.contains("trust-clocks")
-        })
-        .await;
+    for (bucket, ttl) in [
+        (&lasting, Duration::from_hours(1)),
+        (&bucket, Duration::from_secs(1)),
+    ] {
+        let error = fill(bucket, "page", &expiring(ttl)).await;
+        assert!(error.message().contains("trust-clocks"), "{error}");
     }
+    let text = cluster
+        .expect_findings("degraded", &["expiry_delayed", "quota_full"])
+        .await;
+    let line = text
+        .lines()
+        .find(|line| line.contains("expired values"))
+        .unwrap();
+    assert!(
+        line.contains("of bucket quota, because") && line.contains("trust-clocks"),
+        "{text}"
+    );
+    cluster.run("cluster trust-clocks");
+    let text = cluster.expect_findings("healthy", &["quota_full"]).await;
+    assert!(text.contains("lasting"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

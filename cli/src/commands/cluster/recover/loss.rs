@@ -6,7 +6,7 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::admin::{BucketLoss, Member, MemberState, NodeId, View};
 use annulet::{Client, ErrorKind};
-use annulet_protocol::survey::Problem;
+use annulet_protocol::findings::Problem;
 use annulet_ring::placement::replicas::current_lists;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -2,7 +2,6 @@
 
 use super::{addresses, counted, named};
 use crate::units;
-use annulet::Client;
 use annulet::admin::{Hold, NodeGroup, NodeId, Removal, View};
 use annulet_ring::rebalance::auto_remove::obstacle;
 use serde_json::{Value, json};
@@ -10,19 +9,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// The most removals that are listed for people.
 const REMOVALS_LISTED: usize = 10;
-/// The longest time that the list of all nodes waits for the holds.
-const SURVEY_MAX: Duration = Duration::from_secs(10);
-
-/// Asks the cluster for the holds, if automatic removal is on.
-pub(super) async fn holds(client: &Client) -> Vec<NodeGroup<Hold>> {
-    if client.view().auto_remove().after_ms.is_none() {
-        return Vec::new();
-    }
-    // The rest of the status shows why no node answers.
-    let summary = tokio::time::timeout(SURVEY_MAX, client.summary()).await;
-    let summary = summary.ok().and_then(Result::ok);
-    summary.map(|summary| summary.holds).unwrap_or_default()
-}
 
 /// The settings, and a warning if the zones keep them from taking effect.
 pub(crate) fn settings(view: &View) -> Vec<String> {

@@ -4,9 +4,7 @@
 
 use super::super::recover::loss;
 use crate::commands::membership::is_replaced;
-use crate::failure::Failure;
-use crate::output;
-use annulet::admin::{BucketLoss, MemberState, NodeId, View};
+use annulet::admin::{BucketLoss, Finding, MemberState, NodeId, Problem, View};
 use annulet::{Client, Error};
 use annulet_ring::rebalance::reconcile;
 use annulet_ring::rebalance::sources::CopyRules;
@@ -91,13 +89,8 @@ impl Blocked {
         [&self.to_go[..], &self.to_stay[..]].concat()
     }
 
-    pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
-        let lines = self.lines(view.table.partitions);
-        lines.iter().try_for_each(|line| output::line(line))
-    }
-
-    pub(super) fn lines(&self, partitions: u32) -> Vec<String> {
-        let mut lines = Vec::new();
+    pub(super) fn finding(&self, partitions: u32) -> Finding {
+        let (mut lines, mut steps) = (Vec::new(), Vec::new());
         if !self.buckets.is_empty() {
             lines.push(format!(
                 "BLOCKED: a decommission cannot finish because some partitions have too few \
@@ -121,27 +114,25 @@ impl Blocked {
                  them without unreachable nodes that are being decommissioned: {to_go}",
                 ids(&self.recovering).join(",")
             ));
-            lines.push(
-                "  Otherwise the recovery ends by itself: wait while its number of ranges falls."
-                    .into(),
-            );
+            let wait =
+                "Otherwise the recovery ends by itself: wait while its number of ranges falls.";
+            steps.push(wait.into());
         }
-        lines.push(
-            "  The rebalance resumes when these nodes are reachable from the rest of the cluster."
-                .into(),
-        );
+        let resumes =
+            "The rebalance resumes when these nodes are reachable from the rest of the cluster.";
+        steps.push(resumes.into());
         if !self.to_restart.is_empty() {
             let to_restart = ids(&self.to_restart).join(",");
-            lines.push(format!(
-                "  Restart these nodes, which are not being decommissioned: {to_restart}"
+            steps.push(format!(
+                "Restart these nodes, which are not being decommissioned: {to_restart}"
             ));
         }
         if !self.to_go.is_empty() && !self.is_remote {
-            lines.push(format!(
-                "  If permanently lost, run: `annulet cluster recover --accept-loss {to_go}`"
+            steps.push(format!(
+                "If permanently lost, run: `annulet cluster recover --accept-loss {to_go}`"
             ));
         }
-        lines
+        Finding::new(Problem::DecommissionBlocked, lines.join("\n")).advise(steps.join("\n  "))
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -271,13 +262,13 @@ mod tests {
             is_remote: false,
         };
         let command = format!("`annulet cluster recover --accept-loss {lost},{also_lost}`");
-        let said = blocked.lines(4).join("\n");
+        let said = blocked.finding(4).to_string();
         assert!(said.starts_with("BLOCKED: in 3 of 4 partitions"), "{said}");
         assert!(said.contains(&command), "{said}");
         let start = format!("Restart these nodes, which are not being decommissioned: {restarts}");
         assert!(said.contains(&start), "{said}");
         blocked.to_go.clear();
-        let said = blocked.lines(4).join("\n");
+        let said = blocked.finding(4).to_string();
         assert!(!said.contains("--accept-loss"), "{said}");
     }
 }

@@ -1,21 +1,11 @@
 //! The bucket move and the erasures that are in progress.
 
 use crate::commands::bucket::moves;
-use annulet::Client;
-use annulet::admin::{BucketMoveStatus, View};
+use annulet::admin::BucketMoveStatus;
 use serde_json::Value;
 
 /// The most that the text output lists. Evacuating a region can leave an erasure for each bucket.
 const LISTED_MAX: usize = 5;
-
-/// Surveys the nodes only if there are any.
-pub(super) async fn ask(client: &Client, view: &View) -> Vec<BucketMoveStatus> {
-    let all = BucketMoveStatus::all(view, None);
-    if all.is_empty() {
-        return all;
-    }
-    BucketMoveStatus::all(view, client.summary().await.ok().as_ref())
-}
 
 pub(crate) fn lines(all: &[BucketMoveStatus]) -> Vec<String> {
     let mut lines: Vec<_> = all.iter().take(LISTED_MAX).map(moves::describe).collect();

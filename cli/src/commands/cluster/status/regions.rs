@@ -3,7 +3,7 @@
 use super::{addresses, counted, named, repair};
 use crate::commands::membership::short_name;
 use crate::output;
-use annulet::admin::{ClusterSummary, MemberState, MemberStatus, View};
+use annulet::admin::{ClusterSummary, MemberState, View};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 
@@ -16,17 +16,6 @@ struct Backlog<'a> {
     bytes: u64,
     /// The number of the others, which may have more.
     unreported: u64,
-}
-
-/// Summarises the nodes' own reports.
-pub(crate) fn summary_of(members: &[MemberStatus]) -> ClusterSummary {
-    let mut summary = ClusterSummary::default();
-    for member in members {
-        if let Some(health) = &member.health {
-            summary.add_health(member.id, &member.region, health);
-        }
-    }
-    summary
 }
 
 pub(super) fn lines(view: &View, summary: &ClusterSummary) -> Vec<String> {

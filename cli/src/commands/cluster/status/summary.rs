@@ -1,20 +1,12 @@
 //! The status of a large cluster: totals by zone and the nodes with problems, from one request.
 
-use super::blocked::Blocked;
-use super::bucket_moves;
-use super::remedies::{advised, described};
-use super::unavailable::Unavailable;
-use super::{
-    Condition, Lacking, addresses, auto_remove, counted, heading, named, problems, regions, repair,
-    under_replicated,
-};
+use super::findings::Findings;
+use super::{addresses, auto_remove, bucket_moves, counted, heading, regions, repair};
 use crate::commands::cluster::plan;
 use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
-use annulet::admin::{
-    BucketMoveStatus, ClusterSummary, MemberState, NodeId, Problem, Progress, View,
-};
+use annulet::admin::{BucketMoveStatus, ClusterSummary, MemberState, Progress, View};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -36,28 +28,19 @@ struct Zone {
 /// By region and name.
 type Zones<'a> = BTreeMap<(&'a str, &'a str), Zone>;
 
-pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failure> {
+pub(super) async fn show(client: &Client, json: bool) -> Result<Findings, Failure> {
     let mut summary = client.summary().await?;
     let view = client.view();
     summary.unreachable.retain(|id| view.member(*id).is_some());
     let progress = Progress::of(&view, &[]);
-    let unavailable = Unavailable::of(&view, &summary.unreachable);
-    let blocked = Blocked::of(client, &view, &summary.unreachable).await?;
-    let condition = Condition {
-        has_outage: !unavailable.is_empty() || blocked.is_some(),
-        is_degraded: !summary.unreachable.is_empty()
-            || !summary.problems.is_empty()
-            || !cut_off(&summary).is_empty()
-            || !under_replicated(&view).is_empty(),
-    };
+    let findings = Findings::of(client, &view, &summary, Vec::new()).await?;
     let moves = BucketMoveStatus::all(&view, Some(&summary));
     if json {
         let mut json = to_json(&view, &summary, &progress);
-        json["unavailable"] = unavailable.to_json(&view);
-        json["held_up"] = json!(blocked.as_ref().map(Blocked::to_json));
+        findings.add_json(&mut json, &view);
         json["bucket_moves"] = bucket_moves::to_json(&moves);
         regions::add_json(&mut json, &view, &summary);
-        return output::json(&json).map(|()| condition);
+        return output::json(&json).map(|()| findings);
     }
     let nodes = view.members.len();
     let down = summary.unreachable.len();
@@ -66,10 +49,10 @@ pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failu
     output::table(&rows(&zones(&view, &summary)))?;
     let mut lines = lines(&view, &summary, &progress);
     lines.extend(bucket_moves::lines(&moves));
+    lines.extend(findings.lines(&view, |_| true));
+    lines.push("`annulet cluster status --all` asks and lists every node".into());
     lines.iter().try_for_each(|line| output::line(line))?;
-    unavailable.show(&view)?;
-    blocked.iter().try_for_each(|one| one.show(&view))?;
-    Ok(condition)
+    Ok(findings)
 }
 
 fn zones<'a>(view: &'a View, summary: &'a ClusterSummary) -> Zones<'a> {
@@ -130,18 +113,6 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
     let lag = repair::duration(summary.repair_lag_ms);
     let mut lines = vec![format!("feature level {level}, repair lag at most {lag}")];
     lines.extend(regions::lines(view, summary));
-    lines.extend(under_replicated(view).iter().map(Lacking::text));
-    lines.extend(problems::down(view, &summary.unreachable));
-    lines.extend(summary.problems.iter().map(|group| {
-        let nodes = named(view, &group.nodes, group.count);
-        advised(group.kind, &format!("{}: {nodes}", described(group.kind).0))
-    }));
-    let cut_off = cut_off(summary);
-    if !cut_off.is_empty() {
-        let nodes = named(view, &cut_off, cut_off.len() as u64);
-        let text = format!("up, but out of contact with a neighbor: {nodes}");
-        lines.push(advised(Problem::PeerUnreachable, &text));
-    }
     if !progress.is_still() {
         let copies = counted(progress.replicas_left as u64, "partition replica");
         let rate = BinaryBytes(summary.copied_bytes_per_second);
@@ -149,16 +120,7 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
     }
     lines.extend(auto_remove::lines(view, &summary.holds));
     lines.extend(plan::unused_now(view));
-    lines.push("`annulet cluster status --all` asks and lists every node".into());
     lines
-}
-
-/// The nodes that have answered the survey, although a neighbor misses their heartbeats.
-fn cut_off(summary: &ClusterSummary) -> Vec<NodeId> {
-    let mut nodes: Vec<_> = summary.silences.iter().map(|one| one.node).collect();
-    nodes.dedup();
-    nodes.retain(|node| !summary.is_unreachable(*node));
-    nodes
 }
 
 fn to_json(view: &View, summary: &ClusterSummary, progress: &Progress) -> Value {
@@ -201,7 +163,7 @@ fn to_json(view: &View, summary: &ClusterSummary, progress: &Progress) -> Value 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet::admin::NodeGroup;
+    use annulet::admin::NodeId;
     use annulet_protocol::ids::ClusterId;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
@@ -219,16 +181,10 @@ mod tests {
         let view = view.unwrap();
         let mut summary = ClusterSummary::default();
         summary.unreachable = (99..3_000).step_by(100).map(NodeId).collect();
-        summary.problems = NodeGroup::all((1..=500).map(|id| (NodeId(id), Problem::DiskFull)));
 
         let rows = rows(&zones(&view, &summary));
         assert_eq!(rows.len(), ZONES_LISTED + 2);
         assert_eq!(rows[ZONES_LISTED][1..4], ["rack-099", "30", "30"]);
         assert_eq!(rows[ZONES_LISTED + 1][1..4], ["(76 more)", "2280", "0"]);
-        let lines = lines(&view, &summary, &Progress::default());
-        assert_eq!(lines.len(), 4, "{lines:#?}");
-        assert!(lines[1].starts_with("30 nodes are down or unreachable: kv-99:7400, kv-199:"));
-        let full = "kv-10:7400 and 490 more; enlarge the disk, add a node, or delete keys";
-        assert!(lines[2].ends_with(full), "{lines:#?}");
     }
 }

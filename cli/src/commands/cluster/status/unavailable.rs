@@ -2,9 +2,7 @@
 //! at their bucket's levels, and metadata changes that lack a majority of the voters.
 
 use crate::commands::membership::{is_replaced, short_name};
-use crate::failure::Failure;
-use crate::output;
-use annulet::admin::{NodeId, View};
+use annulet::admin::{Finding, NodeId, Problem, View};
 use annulet::{BucketPolicy, Level, Mode};
 use annulet_protocol::hash::KeyHash;
 use annulet_ring::placement::layout::Layout;
@@ -76,37 +74,31 @@ impl<'a> Unavailable<'a> {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.buckets.is_empty() && self.voters.is_empty()
-    }
-
-    pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
-        let lines = self.lines(view);
-        lines.iter().try_for_each(|line| output::line(line))
-    }
-
-    pub(super) fn lines(&self, view: &View) -> Vec<String> {
+    pub(super) fn findings(&self, view: &View) -> Vec<Finding> {
         let buckets = self.buckets.iter().map(|group| group.line(view));
-        buckets.chain(self.voters_line(view)).collect()
+        let buckets = buckets.map(|detail| Finding::new(Problem::NoQuorum, detail));
+        buckets.chain(self.voters(view)).collect()
     }
 
-    pub(super) fn voters_line(&self, view: &View) -> Option<String> {
+    fn voters(&self, view: &View) -> Option<Finding> {
         let sentence = |start: &str, replaced: bool| {
             let voters = self.voters.iter();
             let voters = voters.filter(|id| is_replaced(view, **id) == replaced);
             let names: Vec<_> = voters.map(|id| short_name(view, *id)).collect();
-            (!names.is_empty()).then(|| format!("{start}: {}. ", names.join(", ")))
+            (!names.is_empty()).then(|| format!("{start}: {}; ", names.join(", ")))
         };
         (!self.voters.is_empty()).then(|| {
-            format!(
+            let detail = format!(
                 "UNAVAILABLE: buckets and nodes cannot be changed, and rebalancing is paused, \
-                 because {} of {} metadata voters are unreachable from this client. {}{}Only if \
-                 they are permanently lost, run `annulet cluster recover`",
+                 because {} of {} metadata voters are unreachable from this client",
                 self.voters.len(),
                 view.tip.keepers.len(),
-                sentence("Restart them", false).unwrap_or_default(),
-                sentence("Another node has the address of", true).unwrap_or_default()
-            )
+            );
+            Finding::new(Problem::NoVoterMajority, detail).advise(format!(
+                "{}{}only if they are permanently lost, run `annulet cluster recover`",
+                sentence("restart them", false).unwrap_or_default(),
+                sentence("another node has the address of", true).unwrap_or_default()
+            ))
         })
     }
 
@@ -233,7 +225,8 @@ mod tests {
 
     fn said(view: &View, silent: &[u64]) -> Vec<String> {
         let silent: Vec<_> = silent.iter().copied().map(NodeId).collect();
-        Unavailable::of(view, &silent).lines(view)
+        let findings = Unavailable::of(view, &silent).findings(view);
+        findings.iter().map(Finding::to_string).collect()
     }
 
     #[test]

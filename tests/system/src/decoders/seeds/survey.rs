@@ -6,12 +6,13 @@ use annulet_protocol::auto_remove::{
     AutoRemoveChange, Hold, Removal, Removals, SetAutoRemove, SetMaintenance,
 };
 use annulet_protocol::codec::encode;
+use annulet_protocol::findings::Problem;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::members::{MemberCommand, MemberRequest};
 use annulet_protocol::metadata::{CopiesOver, EpochRecord};
 use annulet_protocol::survey::{
-    ClusterSummary, NodeCopies, NodeGroup, NodeList, NodeRange, Problem, SurveyReply,
-    SurveyRequest, Topic, ZoneSummary,
+    ClusterSummary, NodeCopies, NodeGroup, NodeList, NodeRange, SurveyReply, SurveyRequest, Topic,
+    ZoneSummary,
 };
 
 const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
@@ -81,6 +82,12 @@ pub(super) fn add(seeds: &mut Seeds) {
     seeds.add("summary", "unknown_hold", newer);
     seeds.add("summary", "cut_short", &whole[..whole.len() - 1]);
     seeds.add("summary", "whole", whole);
+    let mut found = summary();
+    found.add_findings(&[
+        (node, Problem::ClockSkew.into()),
+        (until, Problem::QuotaFull.into()),
+    ]);
+    seeds.add("summary", "findings", encode(&found));
     add_auto_remove(seeds);
 }
 

@@ -78,6 +78,9 @@ async fn long_tier_a_rebuild_that_does_not_fit_refuses_no_write_and_ends_with_a_
         code == Some(1) && text.contains("no space for a rebuild"),
         "{text}"
     );
+    cluster
+        .expect_findings("degraded", &["cannot_rebuild"])
+        .await;
     until("the alert's metric rises", async || {
         wire::metric_of(&cluster, 0, "annulet_rebuild_shortfall_bytes").await > 0.0
     })
@@ -98,6 +101,9 @@ async fn long_tier_a_rebuild_that_does_not_fit_refuses_no_write_and_ends_with_a_
         view.table.joint.is_empty() && full == 3.0
     })
     .await;
+    cluster
+        .expect_findings("degraded", &["no_room", "down"])
+        .await;
     assert!(
         disks[..3]
             .iter()
