@@ -63,7 +63,7 @@ def test_a_full_disk_is_shown_with_its_remedy(current, tmp_path, page, expect):
 def test_a_full_quota_is_a_note(current, tmp_path, page, expect):
     with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
         cluster.start(*NODES)
-        cluster.cli("bucket", "create", "small", "--max-bytes", "1MiB")
+        cluster.cli("bucket", "create", "small", "--mode", "lww", "--max-bytes", "1MiB")
         put = ["put", "--bucket", "small", "--timeout", "1s"]
         keys = iter(range(1000))
 

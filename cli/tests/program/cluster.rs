@@ -294,7 +294,7 @@ fn import(dev: &Dev) {
     dev.run(&["exists", "y"]).expect(1);
 }
 
-const FIELDS_OF_MEMBERS: [&str; 12] = [
+const FIELDS_OF_MEMBERS: [&str; 13] = [
     "id",
     "address",
     "state",
@@ -306,7 +306,7 @@ const FIELDS_OF_MEMBERS: [&str; 12] = [
     "stored_bytes",
     "health",
     "repair",
-    "error",
+    "error", "findings",
 ];
 
 #[test]

@@ -176,7 +176,7 @@ fn status_names_the_down_node_that_blocks_moves() {
         down.len() == 1 && status["waits_for"] == json!(down)
     });
     let text = dev.run(&["cluster", "status"]).expect(0);
-    let reported = format!("({unreachable}), which is unreachable from this client: ");
+    let reported = format!("({unreachable}), which is unreachable from this client; ");
     assert!(text.text().contains(&reported), "{text:?}");
     // A command that waits for the moves prints the same message.
     let notes = dev.place.write("notes", "");

@@ -52,7 +52,8 @@ fn delay(facts: &mut Facts, bucket: u32, cause: Cause, node: Option<u64>) {
 #[rustfmt::skip]
 const CASES: &[(Change, &str)] = &[
     (|_, facts| facts.disk = Some(DiskState::Full), "degradation disk_full: its disk is full"),
-    (|_, facts| facts.disk = Some(DiskState::Filling), "degradation disk_filling: its disk is filling"),
+    (|_, facts| facts.disk = Some(DiskState::Filling),
+        "degradation disk_filling: its disk is filling"),
     (|_, facts| facts.has_clock_skew = true, "degradation clock_skew: clock skew"),
     (|health, _| health.writes_delayed = true,
         "degradation write_stall: write stall: writes are delayed"),
@@ -62,13 +63,16 @@ const CASES: &[(Change, &str)] = &[
         "degradation storage_errors: failed flushes or compactions since its start: 2;"),
     (|health, _| health.reclaim_suspended = true, "degradation storage_errors: disk space is not"),
     (|_, facts| facts.not_ready = Some("why".into()), "degradation not_ready: why; if this lasts"),
-    (|_, facts| facts.repair.recovering_ranges = 12, "degradation recovering: recovering 12 ranges"),
+    (|_, facts| facts.repair.recovering_ranges = 12,
+        "degradation recovering: recovering 12 ranges"),
     (|_, facts| { behind(facts, 3, 185_000); behind(facts, 2, 60_001); behind(facts, 1, 60_000) },
         "degradation repair_lag: repair lag: it may be over 3m behind kv-2:7400, kv-3:7400;"),
     (|_, facts| facts.corrupt_sources = vec![NodeId(3)],
         "degradation move_blocked: CORRUPT: node 0000000000000003 (kv-3:7400) has corrupt data"),
-    (|health, _| health.quarantined_hints = 2, "degradation quarantined_hints: quarantined hints: 2"),
-    (|health, _| health.slow_sync_ms = 2_400, "degradation slow_disk: slow disk: a sync takes over 2s"),
+    (|health, _| health.quarantined_hints = 2,
+        "degradation quarantined_hints: quarantined hints: 2"),
+    (|health, _| health.slow_sync_ms = 2_400,
+        "degradation slow_disk: slow disk: a sync takes over 2s"),
     (|_, facts| delay(facts, 1, Cause::ExpiredInQuota, None),
         "degradation expiry_delayed: expired values fill the quota of bucket default"),
     (|health, _| {
@@ -88,7 +92,8 @@ const CASES: &[(Change, &str)] = &[
          (kv-2:7400, kv-3:7400); restart or replace them"),
     (|_, facts| delay(facts, 1, Cause::Rebalancing, None),
         "note purge_delayed: purging delayed in bucket default: a rebalance; it resumes when"),
-    (|_, facts| facts.full_quotas = vec![1, 9], "note quota_full: the quota is full in bucket default"),
+    (|_, facts| facts.full_quotas = vec![1, 9],
+        "note quota_full: the quota is full in bucket default"),
 ];
 
 #[test]

@@ -1,13 +1,12 @@
 //! Checks that the status, its summary, their JSON, `--check` and the dashboard show one list.
 
-use super::calls::{MOVES, until};
+use super::calls::{MOVES, until, until_within};
 use super::{Cluster, binary, connect_tcp};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::Instant;
 
 /// A running `annulet ui` with a session.
 struct Dashboard {
@@ -24,13 +23,21 @@ impl Cluster {
     /// If they do not agree in time.
     pub async fn expect_findings(&self, condition: &str, problems: &[&str]) -> String {
         let dashboard = Dashboard::start(self).await;
-        let deadline = Instant::now() + MOVES;
-        loop {
-            match self.compare(&dashboard.status().await, condition, problems) {
-                Ok(text) => return text,
-                Err(why) => assert!(Instant::now() < deadline, "{condition} {problems:?}: {why}"),
-            }
-        }
+        let mut last = Err(String::new());
+        until_within(
+            MOVES,
+            &format!("{condition} with {problems:?}"),
+            async || {
+                let now = self.compare(&dashboard.status().await, condition, problems);
+                if let Some(why) = now.as_ref().err().filter(|_| now != last) {
+                    eprintln!("{why}");
+                }
+                last = now;
+                last.is_ok()
+            },
+        )
+        .await;
+        last.expect("they agree")
     }
 
     fn compare(&self, shown: &Value, condition: &str, problems: &[&str]) -> Result<String, String> {

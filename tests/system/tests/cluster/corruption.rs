@@ -181,6 +181,8 @@ async fn corrupt_records_degrade_the_cluster_while_they_wait_for_repair() {
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(config, text.replace("damage_wait_ms = 1\n", "")).unwrap();
     cluster.restart(VICTIM).await;
+    let client = cluster.client().await;
+    assert!(served(&client.bucket("default"), Level::All).await < KEYS);
     cluster
         .expect_findings("degraded", &["corrupt_records"])
         .await;

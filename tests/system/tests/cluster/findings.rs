@@ -19,6 +19,7 @@ enum Cause {
 #[rustfmt::skip]
 const STEPS: &[(Cause, &str, &[&str])] = &[
     (Cause::Run("bucket create quota --mode lww --max-bytes 512KiB"), "healthy", &[]),
+    (Cause::Run("bucket delete single --yes"), "healthy", &[]),
     (Cause::FillQuota, "healthy", &["quota_full"]),
     (Cause::Kill(2), "degraded", &["down", "quota_full"]),
     (Cause::Kill(1), "outage", &["down", "no_quorum", "no_voter_majority"]),

@@ -247,7 +247,7 @@ async fn long_tier_expired_values_that_wait_for_safe_time_are_named_with_the_rem
         line.contains("of bucket quota, because") && line.contains("trust-clocks"),
         "{text}"
     );
-    cluster.run("cluster trust-clocks");
+    cluster.run("cluster trust-clocks --yes");
     let text = cluster.expect_findings("healthy", &["quota_full"]).await;
     assert!(text.contains("lasting"), "{text}");
 }

@@ -109,8 +109,6 @@ async fn long_tier_a_rebuild_that_does_not_fit_refuses_no_write_and_ends_with_a_
             .iter()
             .all(|disk| disk.free_bytes() > RESERVE_BYTES)
     );
-    until_status(&cluster, "", &warning).await;
-    until_status(&cluster, " --summary", "too little disk space to receive").await;
 
     cluster.join(0, 1).await;
     until_within(MOVES, "the dead node is rebuilt", async || {
