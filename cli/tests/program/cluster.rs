@@ -306,7 +306,8 @@ const FIELDS_OF_MEMBERS: [&str; 13] = [
     "stored_bytes",
     "health",
     "repair",
-    "error", "findings",
+    "error",
+    "findings",
 ];
 
 #[test]
