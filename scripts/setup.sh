@@ -25,10 +25,14 @@ need() { # command package
     command -v "$1" >/dev/null || [[ -x /usr/sbin/$1 ]] || echo "$2"
 }
 
-# The version that the system would install, where it says so.
-offered() { # package
-    LC_ALL=C apt-cache policy "$1" 2>/dev/null | sed -n 's/^ *Candidate: //p'
+# Whether the system would install at least this major version.
+is_offered() { # package major
+    local offered
+    offered=$(LC_ALL=C apt-cache policy "$1" 2>/dev/null | sed -n 's/^ *Candidate: \([0-9]*\).*/\1/p')
+    ((${offered:-0} >= $2))
 }
+
+node_needed=26
 
 missing_packages() {
     need make make
@@ -61,8 +65,8 @@ missing_packages() {
         ! compgen -G '/usr/lib*/faketime/libfaketimeMT.so.1' >/dev/null; then
         echo libfaketime
     fi
-    # Debian 12 has Node 18, which would be installed only to be refused below.
-    if is_mode node all bench && { command -v node >/dev/null || [[ $(offered nodejs) != 1[0-9].* ]]; }; then
+    # An older Node would be installed only to be refused below.
+    if is_mode node all bench && { command -v node >/dev/null || is_offered nodejs "$node_needed"; }; then
         need node nodejs
         need npm npm
     fi
@@ -136,5 +140,5 @@ if is_mode lint; then
     provide deny "$deny_version"
 fi
 if is_mode node all bench; then
-    demand Node "$(node -p process.versions.node 2>/dev/null)" 26 https://nodejs.org
+    demand Node "$(node -p process.versions.node 2>/dev/null)" "$node_needed" https://nodejs.org
 fi

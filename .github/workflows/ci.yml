@@ -23,7 +23,7 @@ jobs:
     outputs:
       rust: ${{ steps.manifest.outputs.rust }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - id: manifest
         run: sed -n 's/^rust-version = "\(.*\)"$/rust=\1/p' Cargo.toml >>"$GITHUB_OUTPUT"
 
@@ -45,7 +45,7 @@ jobs:
       # GitHub promises 14 GB of disk, and a run needs 15 besides its caches.
       - name: Delete the runner's unused toolchains
         run: find /unused -mindepth 2 -delete
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Prepare the container
@@ -56,7 +56,7 @@ jobs:
           # Without zstd, the cache action uses gzip, which is far slower.
           apt-get update
           apt-get install --yes --no-install-recommends zstd
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false
@@ -65,7 +65,7 @@ jobs:
         with:
           init-shell: none
       - name: Cache the compiled libraries and the tools
-        uses: actions/cache@v5
+        uses: actions/cache@v6
         with:
           path: |
             ~/.cache/annulet
@@ -75,7 +75,7 @@ jobs:
           restore-keys: ${{ env.CACHE }}-
       # A cache entry never changes, and this record changes more often than the libraries.
       - name: Cache the record of the last Swift tests that passed
-        uses: actions/cache@v5
+        uses: actions/cache@v6
         with:
           path: ~/.cache/annulet/swift-passed
           key: swift-${{ github.run_id }}

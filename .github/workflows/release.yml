@@ -28,7 +28,7 @@ jobs:
     outputs:
       rust: ${{ steps.manifest.outputs.rust }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - id: manifest
         name: Check that the tag names the version
         run: |
@@ -55,8 +55,8 @@ jobs:
       image: rust:${{ needs.version.outputs.rust }}-bookworm
       options: --privileged
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false
@@ -66,7 +66,7 @@ jobs:
       - name: Keep one copy of the packages that are the same on every platform
         if: matrix.runner != 'ubuntu-24.04'
         run: scripts/packages/remove-portable.sh
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: dist/annulet*
@@ -85,25 +85,25 @@ jobs:
       MACOSX_DEPLOYMENT_TARGET: "13.0"
       RUSTUP_TOOLCHAIN: ${{ needs.version.outputs.rust }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
       - run: make packages
       - run: scripts/packages/remove-portable.sh
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: dist/annulet*
           if-no-files-found: error
 
-  # The clients for Alpine and Windows. Their tests mount file systems, and take Windows's Python and
-  # Node from conda-forge.
+  # The clients for Alpine and Windows. Their tests mount file systems, and take Windows's Python
+  # from conda-forge.
   cross:
     needs: version
     runs-on: ubuntu-24.04
@@ -114,8 +114,8 @@ jobs:
     env:
       TARGETS: x86_64-unknown-linux-musl aarch64-unknown-linux-musl x86_64-pc-windows-gnu
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
           package-manager-cache: false
@@ -126,7 +126,7 @@ jobs:
       - run: xargs rustup target add <<<"$TARGETS"
       - run: xargs scripts/packages/cross.sh <<<"$TARGETS"
       - run: make test-platforms-{musl-node,windows-python,windows-node} CROSS_PACKAGES="$PWD/dist"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: cross
           path: dist/annulet*
@@ -137,7 +137,7 @@ jobs:
     runs-on: ubuntu-24.04
     container: rust:${{ needs.version.outputs.rust }}-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: make setup-lint
       - run: cargo deny --all-features check advisories
 
@@ -148,8 +148,8 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v7
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
