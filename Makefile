@@ -191,7 +191,7 @@ test-sessions: python-module node-module
 test-compat: python-module node-module
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest \
-	    $(call pytest_part,tests/compat,test_stored_data.py) $(call by_tier,-m 'not long',)
+	    tests/compat $(call by_tier,-m '$(call by_part,first and,not first and,) not long',)
 
 .PHONY: test-regions
 test-regions: setup-rust python-module
