@@ -13,8 +13,6 @@ export interface SessionStoreOptions extends StoreOptions {
   renewEveryMs?: number | undefined
   /** Allows an `lww` bucket, in which a save can undo a logout that comes just before it. */
   approximate?: boolean | undefined
-  /** @deprecated It has no effect, because every field is protected. */
-  userOf?: ((session: any) => unknown) | undefined
 }
 
 /** The optional methods of an express-session store, which this one has, and `close`. */

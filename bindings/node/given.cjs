@@ -282,7 +282,6 @@ const TAKERS = {
   cert: text,
   checkOneIn: whole,
   circuitBreaker: flag,
-  clientsUpgraded: flag,
   connectTimeoutMs: optionalDuration,
   connectionsMax: whole,
   context: bytes,

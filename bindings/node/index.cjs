@@ -66,7 +66,7 @@ const setting = options(
   'groupMaxBytes',
   'signal',
 )
-const moving = options('replicas', 'regions', 'clientsUpgraded', 'signal')
+const moving = options('replicas', 'regions', 'signal')
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
 const caching = options('maxStaleMs', 'maxBytes')
 const multiGetting = options('level', 'timeoutMs', 'stale', 'throwOnError', 'signal')

@@ -438,8 +438,6 @@ export interface MoveBucketOptions extends CallOptions {
   replicas?: number | undefined
   /** The new home regions, or `['current']`. `['all']` or `[]` means every region. */
   regions?: readonly string[] | undefined
-  /** It has no effect. */
-  clientsUpgraded?: boolean | undefined
 }
 
 export interface ConnectOptions extends CallOptions {

@@ -29,7 +29,6 @@ const INTERVAL_SHARE_MAX = 0.1
 function sessionSettings(adapter, options, renewEveryMsDefault, scope = '') {
   const { namespace, approximate, ttlMs = DAY_MS, ...others } = asObject(options)
   const { renewEveryMs = renewEveryMsDefault, ...rest } = others
-  delete rest.userOf
   const lifetime = new Lifetime(ttlMs, renewEveryMs)
   const start = prefixOf(adapter, namespace)
   const refusal = refuseInexact(approximate, 'a slow request can undo a logout')

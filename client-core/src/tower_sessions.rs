@@ -133,14 +133,6 @@ impl Store {
         self
     }
 
-    /// Has no effect, because every field is protected.
-    #[doc(hidden)]
-    #[deprecated(since = "0.8.0", note = "remove the call: every field is protected")]
-    #[must_use]
-    pub fn with_user_field(self, _field: &str) -> Self {
-        self
-    }
-
     /// Turns the [circuit breaker](crate::Client::with_circuit_breaker) on or off for this store.
     ///
     /// ```

@@ -133,7 +133,7 @@ class Tour:
         self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
         assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
-        move = "bucket move siblings --clients-upgraded --replicas"
+        move = "bucket move siblings --replicas"
         assert self.cli(f"{move} 2")["status"]["phase"] == "done"
         assert self.cli(f"{move} 3")["plan"]["regions"]
         assert self.cli("bucket erase")["status"]["phase"] == "done"

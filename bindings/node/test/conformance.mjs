@@ -235,7 +235,7 @@ class Runner {
       case 'delete_bucket':
         return client.deleteBucket(this.name(step, 'name'))
       case 'move_bucket': {
-        const options = this.options(step, 'replicas', 'regions', 'clients_upgraded')
+        const options = this.options(step, 'replicas', 'regions')
         return client.moveBucket(this.name(step, 'name'), options)
       }
       case 'cancel_bucket_move':

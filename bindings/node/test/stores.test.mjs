@@ -245,7 +245,7 @@ for (const bucket of ['plain', 'strong']) {
       [{ a: 1 }, {}, { a: 1, valueOf: 1 }, { valueOf: 1 }],
       [{ cookie: { n: 1 } }, { cookie: { n: 2 } }, { cookie: { n: 1 }, a: 1 }, null],
     ]
-    const store = storeFor('changes', { userOf: (data) => data.account })
+    const store = storeFor('changes')
     for (const [loaded, meanwhile, own, result] of cases) {
       await store.set('id', loaded)
       const slow = await store.get('id')

@@ -98,7 +98,7 @@ test('options that are not given are left to the core', () => {
   assert.ok(all.size > 15, `${all.size}`)
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
   const flags = { circuitBreaker: false, lazy: false, mustExist: false, stale: false }
-  const others = { clientsUpgraded: false, failover: false }
+  const others = { failover: false }
   const newer = { acrossGroups: false, ifAbsent: false, keepTtl: false, reverse: false }
   assert.deepEqual(Object.fromEntries(made), { ...flags, ...others, ...newer })
 })

@@ -84,7 +84,7 @@ export async function narrowed(bucket: Bucket, throwOnError: boolean): Promise<v
 }
 
 export async function moves(client: Client, signal: AbortSignal): Promise<void> {
-  await client.moveBucket('orders', { replicas: 5, regions: ['eu'], clientsUpgraded: true, signal })
+  await client.moveBucket('orders', { replicas: 5, regions: ['eu'], signal })
   const status: BucketMoveStatus = await client.bucketMoveStatus('orders')
   if (status.phase === 'copying') await client.cancelBucketMove('orders')
   await client.eraseDeletedBuckets({ signal })

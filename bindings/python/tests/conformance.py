@@ -243,7 +243,7 @@ class Runner:
             return await self.polled(step, client)
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
-            limits = ("max_bytes", "evict", "cache", "regions", "clients_upgraded", "if_absent")
+            limits = ("max_bytes", "evict", "cache", "regions", "if_absent")
             groups = ("group_by", "group_max_bytes")
             options = {name: step[name] for name in names + limits + groups if name in step}
             if step.get("max_bytes") == "infinite":

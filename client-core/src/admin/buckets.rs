@@ -11,9 +11,10 @@ use crate::options::Ttl;
 use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Reason, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
-use annulet_protocol::bucket_settings::{BucketAction, ConfigureBucket};
+use annulet_protocol::bucket_settings::ConfigureBucket;
 use annulet_protocol::features::GROUPS;
 use annulet_protocol::level::Level;
+use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::metadata::{BucketRequest, DeleteBucket};
 use annulet_protocol::route::Buckets;
 use annulet_protocol::siblings::merges::Merge;
@@ -245,7 +246,7 @@ impl Client {
             0 => DEFAULT_REPLICAS,
             longest => DEFAULT_REPLICAS.min(longest),
         };
-        let create = BucketAction::Create(ConfigureBucket {
+        let create = BucketCommand::Create(ConfigureBucket {
             settings: spec.for_new(&name, default_replicas)?,
             name: name.clone(),
             number: None,
@@ -385,7 +386,7 @@ impl Client {
     /// concurrently.
     pub async fn set_bucket_with(&self, name: &str, spec: &BucketSpec) -> Result<BucketPolicy> {
         let bucket = self.existing(name).await?;
-        let set = BucketAction::Set(ConfigureBucket {
+        let set = BucketCommand::Set(ConfigureBucket {
             name: name.into(),
             number: Some(bucket.number),
             settings: spec.for_existing(&bucket)?,
@@ -443,7 +444,7 @@ impl Client {
             name: name.into(),
             number,
         };
-        self.change(BucketAction::Delete(delete)).await?;
+        self.change(BucketCommand::Delete(delete)).await?;
         Ok(())
     }
 
@@ -531,13 +532,13 @@ impl Client {
     }
 
     /// Commits a bucket change through any node, and refreshes the view to include it.
-    pub(super) async fn change(&self, action: BucketAction) -> Result<BucketPolicy> {
+    pub(super) async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
         shared.ready().await?;
         let request = BucketRequest {
             cluster: self.view().cluster,
             change: system::change()?,
-            command: action.command(),
+            command,
         };
         let reply = make::<Buckets>(shared, &request, CHANGE).await?;
         self.catch_up(reply.epoch).await;

@@ -10,9 +10,9 @@ use crate::client::Client;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Bucket as BucketPolicy;
 use annulet_protocol::bucket_move::{CancelMove, MoveBucket};
-use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::erasure::EraseDeleted;
 use annulet_protocol::members::MemberCommand;
+use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::survey::ClusterSummary;
 use annulet_protocol::view::View;
 use annulet_ring::metadata::moves;
@@ -28,8 +28,6 @@ pub struct BucketMoveSpec {
     pub replicas: Option<u8>,
     /// The new home regions, or `["current"]` or `["all"]`. Empty keeps them.
     pub regions: Vec<String>,
-    /// It has no effect.
-    pub clients_upgraded: bool,
 }
 
 impl Client {
@@ -110,7 +108,7 @@ impl Client {
             );
             return Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied));
         }
-        self.change(BucketAction::Move(command)).await.map(drop)
+        self.change(BucketCommand::Move(command)).await.map(drop)
     }
 
     /// Estimates what [`Client::move_bucket`] would copy, and the disk space afterwards. It asks
@@ -159,7 +157,7 @@ impl Client {
             name: name.into(),
             number: self.existing(name).await?.number,
         };
-        self.change(BucketAction::CancelMove(cancel))
+        self.change(BucketCommand::CancelMove(cancel))
             .await
             .map(drop)
     }
@@ -253,7 +251,6 @@ impl Client {
             number: bucket.number,
             replicas: spec.replicas,
             regions: region_names(&spec.regions)?,
-            clients_upgraded: true,
         };
         Ok((bucket, command))
     }

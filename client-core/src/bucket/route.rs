@@ -16,7 +16,7 @@ use super::Bucket;
 use super::pacing::Paced;
 use crate::net::host::Host;
 use annulet_coordinator::batch::Callback;
-use annulet_coordinator::batch::read::{KEYS_MAX, can_share_reads};
+use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
@@ -131,7 +131,7 @@ impl Bucket {
             (Side::Write, mode) => mode == Mode::Lww,
             // A single read refuses a level, and in an update takes a turn on a hot key.
             (Side::Read, Mode::Strong) if kind.level().is_some() || self.is_update => false,
-            (Side::Read, _) => can_share_reads(&view, bucket),
+            (Side::Read, _) => true,
         })
     }
 

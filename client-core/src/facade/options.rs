@@ -410,7 +410,6 @@ impl BucketMoveOptions {
         Ok(BucketMoveSpec {
             replicas: replicas.transpose().map_err(refused)?,
             regions: self.regions.as_deref().map(or_all).unwrap_or_default(),
-            ..BucketMoveSpec::default()
         })
     }
 }

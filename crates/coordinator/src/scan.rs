@@ -6,10 +6,6 @@
 //! response is complete, so a key missing from a response is absent on that replica. A key on which
 //! the replicas do not [agree](Agreed) is left for a single-key read.
 //!
-//! Below feature level [`SHARED_READS`], replicas of `siblings` and `strong` buckets return only
-//! keys and whether each is absent. Every key that is not absent on all of them is read
-//! individually.
-//!
 //! In a session, at least a majority is asked. More replicas are asked if that majority lacks
 //! something that the session saw in another process. The remaining session checks happen when
 //! entries are returned: see [`part`].
@@ -31,7 +27,6 @@ use super::session::{Session, of_majority};
 use super::{Attempt, Coordinator, Effect, Effects, Response};
 use crate::agreement::Agreed;
 use crate::error::{Error, ErrorKind, Result};
-use annulet_protocol::features::SHARED_READS;
 use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
@@ -247,7 +242,7 @@ impl ScanOperation {
                     Bytes::new()
                 },
                 reverse: self.order == Order::Descending,
-                as_reads: self.ctx.view.feature_level() >= SHARED_READS,
+                as_reads: true,
             });
             let send = self.ctx.send(node, attempt, now, page);
             effects.push(Effect::Send(send));

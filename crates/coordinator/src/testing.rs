@@ -14,12 +14,14 @@ use super::client::{Call, Core, Home, Now, OpContext};
 use super::read::DIGEST_BYTES;
 use super::{Attempt, Coordinator, Effect, Effects, Outgoing, Response, SendFailure};
 use crate::error::{Error, ErrorKind};
+use annulet_protocol::batch::{FoundMany, Keys};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::scan::{Page, PageReads};
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_ring::quorum::Side;
@@ -371,5 +373,19 @@ impl<C: Coordinator> Rig<C> {
         let mut sent: Vec<_> = since.map(|s| (s.node.0, kind(&s.operation))).collect();
         sent.sort_unstable();
         sent
+    }
+}
+
+/// A page of a scan with these keys and answers, in this order.
+pub fn page_of(reads: Vec<(Bytes, Answer)>, reached: Option<Bytes>) -> Page {
+    let (keys, answers): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
+    let reads = Keys::new(keys.iter().map(|key| &key[..])).map(|keys| PageReads {
+        keys,
+        found: FoundMany::new(&answers),
+    });
+    Page {
+        reached,
+        reads: reads.map(Box::new),
+        ..Page::default()
     }
 }

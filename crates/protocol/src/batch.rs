@@ -49,7 +49,6 @@ const HAS_EXPIRY: u8 = 1 << 3;
 const ANSWER_BYTES_MAX: usize = 1 + 64 + 20 + 4;
 
 /// Reads several keys of a bucket. Each key counts as one operation towards [`OPERATIONS_MAX`].
-/// Below level [`SHARED_READS`](crate::features::SHARED_READS), the bucket's mode must be `lww`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReadMany {
     /// Number of the bucket.

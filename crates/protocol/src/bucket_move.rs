@@ -63,9 +63,6 @@ pub struct MoveBucket {
         deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
     )]
     pub regions: Vec<String>,
-    /// It is unused, but nodes of 0.7.0 refuse a move unless it is true.
-    #[serde(default)]
-    pub clients_upgraded: bool,
 }
 
 /// Cancels a bucket's move.

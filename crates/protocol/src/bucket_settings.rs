@@ -2,19 +2,12 @@
 //!
 //! A new setting is a new field, and needs no new command. An older node would ignore the field, so
 //! it must be refused until the cluster is at a new [feature level](crate::features).
-//!
-//! # Layout
-//! - `released`: the actions of the commands that only clients of 0.7.0 send
-
-mod released;
 
 use crate::bounded;
 use crate::bucket::{Bucket, Durability, Mode};
-use crate::bucket_move::{CancelMove, MoveBucket};
 use crate::group::{BucketGroups, GROUP_BYTES_DEFAULT};
 use crate::level::Level;
 use crate::limits::REGIONS_MAX;
-use crate::metadata::{BucketCommand, DeleteBucket};
 use crate::siblings::merges::Merge;
 use serde::{Deserialize, Serialize};
 
@@ -167,39 +160,22 @@ pub struct ConfigureBucket {
     pub settings: BucketSettings,
 }
 
-/// What a [bucket command](crate::metadata::BucketCommand) of any release asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BucketAction {
-    /// Create a bucket.
-    Create(ConfigureBucket),
-    /// Change an existing one.
-    Set(ConfigureBucket),
-    /// Delete one.
-    Delete(DeleteBucket),
-    /// Move one.
-    Move(MoveBucket),
-    /// Cancel its move.
-    CancelMove(CancelMove),
-}
-
-impl BucketAction {
-    /// The command that asks for it.
-    pub fn command(self) -> BucketCommand {
-        match self {
-            Self::Create(configure) => BucketCommand::CreateWith(configure),
-            Self::Set(configure) => BucketCommand::SetWith(configure),
-            Self::Delete(delete) => BucketCommand::Delete(delete),
-            Self::Move(command) => BucketCommand::Move(command),
-            Self::CancelMove(command) => BucketCommand::CancelMove(command),
-        }
-    }
-
-    /// The bucket's name.
-    pub fn name(&self) -> &str {
-        match self {
-            Self::Create(configure) | Self::Set(configure) => &configure.name,
-            Self::Delete(delete) => &delete.name,
-            Self::Move(MoveBucket { name, .. }) | Self::CancelMove(CancelMove { name, .. }) => name,
+/// The creation of a bucket with this policy. The cluster assigns its number.
+impl From<Bucket> for ConfigureBucket {
+    fn from(bucket: Bucket) -> Self {
+        Self {
+            name: bucket.name,
+            number: None,
+            settings: BucketSettings {
+                mode: Some(bucket.mode),
+                replicas: Some(bucket.replicas),
+                durability: Some(bucket.durability),
+                merge: bucket.merge,
+                read_level: Some(bucket.read_level),
+                write_level: Some(bucket.write_level),
+                ttl_ms: bucket.ttl_ms,
+                ..BucketSettings::default()
+            },
         }
     }
 }

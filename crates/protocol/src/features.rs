@@ -30,8 +30,6 @@ pub const BASE: u32 = 1;
 pub const MINIMUM: u32 = 5;
 /// Adds [key groups](crate::group).
 pub const GROUPS: u32 = 6;
-/// Adds batch reads in every mode, and pages that hold the answers to reads.
-pub const SHARED_READS: u32 = 6;
 /// The highest level that this version supports.
 pub const SUPPORTED: u32 = GROUPS;
 

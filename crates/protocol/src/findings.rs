@@ -102,6 +102,8 @@ problems! {
     LogLinesDropped = "log_lines_dropped", Degradation,
         "log lines were dropped", "check the reader of its standard error";
     PurgeDelayed = "purge_delayed", Degradation, "purging is delayed", ASK_ALL;
+    WorkerFailing = "worker_failing", Degradation, "a background worker cannot read the store",
+        "run `annulet cluster workers` for its error, and check the disk";
     QuotaFull = "quota_full", Note, "a bucket has reached its quota",
         "delete keys, or raise the quota with `annulet bucket set`";
     Down = "down", Degradation, "down or unreachable",

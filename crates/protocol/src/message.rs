@@ -581,9 +581,6 @@ pub struct Heartbeat {
     pub node: NodeId,
     /// The number of the sender's epoch.
     pub epoch: u64,
-    /// The xxh3 of the sender's encoded view. It is unused, but nodes of 0.7.0 require it.
-    #[serde(default)]
-    pub view_digest: u64,
     /// The sender's own wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The state of the sender's disk.

@@ -27,9 +27,9 @@ use crate::limits::{
 };
 use crate::metadata::recovery::{Seal, Stands};
 use crate::names::tagged;
-use crate::regions::{AllowedRegions, BucketRegions, CreateWithRegions, SetRegions};
+use crate::regions::{AllowedRegions, BucketRegions};
 use crate::revocation::Revoke;
-use crate::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit};
+use crate::size_limit::BucketLimit;
 use crate::view::{Member, MemberState, View};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -499,31 +499,14 @@ pub struct BucketRequest {
 }
 
 tagged! {
-    /// A bucket command. Only clients of 0.7.0 send those that `create_with` and `set_with`
-    /// replace, while their view is below feature level 5.
+    /// A bucket command.
     pub enum BucketCommand {
-        /// Creates a bucket with any settings.
-        CreateWith(ConfigureBucket) = "create_with",
+        /// Creates a bucket.
+        Create(ConfigureBucket) = "create_with",
         /// Changes any settings of a bucket, in one epoch.
-        SetWith(ConfigureBucket) = "set_with",
-        /// Creates a bucket. The cluster assigns its number, and ignores the one given.
-        Create(Bucket) = "create",
-        /// Changes a bucket's settings.
-        Set(SetBucket) = "set",
+        Set(ConfigureBucket) = "set_with",
         /// Deletes a bucket and all its data.
         Delete(DeleteBucket) = "delete",
-        /// Like `Create`, with a grace period.
-        CreateWithGrace(CreateWithGrace) = "create_with_grace",
-        /// Like `Set`, with a grace period.
-        SetWithGrace(SetWithGrace) = "set_with_grace",
-        /// Like `Create`, with a size limit.
-        CreateWithLimit(CreateWithLimit) = "create_with_limit",
-        /// Like `Set`, with a size limit.
-        SetWithLimit(SetWithLimit) = "set_with_limit",
-        /// Like `Create`, with home regions.
-        CreateWithRegions(CreateWithRegions) = "create_with_regions",
-        /// Changes its home regions.
-        SetRegions(SetRegions) = "set_regions",
         /// Moves a bucket to other regions or another number of replicas.
         Move(MoveBucket) = "move",
         /// Cancels its move.
@@ -531,41 +514,16 @@ tagged! {
     }
 }
 
-/// Creates a bucket with a grace period.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CreateWithGrace {
-    /// The bucket. The cluster assigns its number.
-    pub bucket: Bucket,
-    /// The grace period, in milliseconds.
-    pub grace_ms: u64,
-}
-
-/// Changes a bucket's grace period, and possibly more of its policy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetWithGrace {
-    /// The bucket and the other changes.
-    pub set: SetBucket,
-    /// The grace period, in milliseconds.
-    pub grace_ms: u64,
-}
-
-/// Changes a bucket's policy. Omitted fields keep their values.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetBucket {
-    /// Its name.
-    pub name: String,
-    /// The expected number, so that a bucket that was recreated meanwhile is not affected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub number: Option<u32>,
-    /// The default consistency level of reads.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub read_level: Option<Level>,
-    /// The default consistency level of writes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub write_level: Option<Level>,
-    /// The default TTL, in milliseconds. 0 removes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ttl_ms: Option<u64>,
+impl BucketCommand {
+    /// The bucket's name. It is empty if the command is unknown.
+    pub fn bucket(&self) -> &str {
+        match self {
+            Self::Create(configure) | Self::Set(configure) => &configure.name,
+            Self::Delete(delete) => &delete.name,
+            Self::Move(MoveBucket { name, .. }) | Self::CancelMove(CancelMove { name, .. }) => name,
+            Self::Unknown => "",
+        }
+    }
 }
 
 /// Deletes a bucket.

@@ -1,9 +1,7 @@
 //! The regions of a bucket, and the regions that a cluster allows.
 
 use crate::bounded;
-use crate::bucket::Bucket;
 use crate::limits::{NAME_BYTES_MAX, REGIONS_MAX};
-use crate::size_limit::SizeLimit;
 use serde::{Deserialize, Serialize};
 
 /// As the only name in a command, stands for the regions that the cluster has now.
@@ -17,34 +15,6 @@ pub struct BucketRegions {
     /// The bucket's number.
     pub number: u32,
     /// The names, sorted. Empty means every region.
-    #[serde(deserialize_with = "bounded::list::<REGIONS_MAX, _, _>")]
-    pub regions: Vec<String>,
-}
-
-/// Creates a bucket that is stored only in some regions.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CreateWithRegions {
-    /// The bucket. The cluster assigns its number.
-    pub bucket: Bucket,
-    /// The grace period, in milliseconds. `None` selects the default for such a bucket.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace_ms: Option<u64>,
-    /// The size limit, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limit: Option<SizeLimit>,
-    /// The names, or [`CURRENT`] or [`ALL`].
-    #[serde(deserialize_with = "bounded::list::<REGIONS_MAX, _, _>")]
-    pub regions: Vec<String>,
-}
-
-/// Changes a bucket's home regions, which must leave its replicas as they are.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetRegions {
-    /// The bucket's name.
-    pub name: String,
-    /// Its number, so that a bucket that was recreated meanwhile is not affected.
-    pub number: u32,
-    /// The names, or [`CURRENT`] or [`ALL`].
     #[serde(deserialize_with = "bounded::list::<REGIONS_MAX, _, _>")]
     pub regions: Vec<String>,
 }

@@ -32,7 +32,7 @@ pub struct Scan {
     /// Read in descending order, from before `after`. Only for a range of one position.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reverse: bool,
-    /// Answer in [`Page::reads`]. Needs level [`SHARED_READS`](crate::features::SHARED_READS).
+    /// Answer in [`Page::reads`]. Clients of 0.8.0 omit it below feature level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub as_reads: bool,
 }

@@ -1,8 +1,7 @@
-//! A bucket's size limit, and the commands that set it.
+//! A bucket's size limit.
 
 use crate::bucket::{Bucket, Mode};
 use crate::message::is_false;
-use crate::metadata::SetBucket;
 use serde::{Deserialize, Serialize};
 
 /// The smallest limit, in bytes.
@@ -62,33 +61,4 @@ pub struct BucketLimit {
     /// `None` removes the limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<SizeLimit>,
-}
-
-/// Creates a bucket with a size limit.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CreateWithLimit {
-    /// The bucket. The cluster assigns its number.
-    pub bucket: Bucket,
-    /// The grace period, in milliseconds. `None`: the default for such a bucket.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace_ms: Option<u64>,
-    /// The limit.
-    pub limit: SizeLimit,
-}
-
-/// Changes a bucket's size limit, and possibly more of its policy. Omitted settings stay.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetWithLimit {
-    /// The bucket and the other changes.
-    pub set: SetBucket,
-    /// The grace period, in milliseconds. Turning eviction on without one lowers it to
-    /// [`EVICTING_GRACE_MS`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace_ms: Option<u64>,
-    /// The limit, in bytes. 0 removes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub max_bytes: Option<u64>,
-    /// Whether the bucket evicts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evict: Option<bool>,
 }

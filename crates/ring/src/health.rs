@@ -11,6 +11,7 @@ use annulet_protocol::message::DiskState;
 use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause, RepairReport};
 use annulet_protocol::status::NodeHealth;
 use annulet_protocol::view::View;
+use annulet_protocol::workers::WorkerState;
 use std::collections::{BTreeMap, BTreeSet};
 use wording::{counted, is_replaced, listed, name, roughly, short_name};
 
@@ -33,7 +34,7 @@ pub struct Facts {
     pub one_way_peers: Vec<NodeId>,
     /// The nodes whose corrupt data blocks a move to it.
     pub corrupt_sources: Vec<NodeId>,
-    /// Its repair lags, purge delays and recovering ranges.
+    /// Its repair lags, purge delays, recovering ranges and workers.
     pub repair: RepairReport,
 }
 
@@ -107,6 +108,14 @@ fn storage(health: &NodeHealth, facts: &Facts) -> Vec<Finding> {
         add(
             Problem::CorruptRecords,
             format!("corrupt records waiting for repair: {count}"),
+        );
+    }
+    let workers = facts.repair.workers.iter();
+    let failing = workers.filter(|worker| worker.state == WorkerState::Failing);
+    for worker in failing.map(|worker| &worker.name) {
+        add(
+            Problem::WorkerFailing,
+            format!("its worker `{worker}` cannot read the store"),
         );
     }
     if health.reclaim_suspended {

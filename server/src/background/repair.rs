@@ -15,12 +15,13 @@ pub(crate) fn published(state: &State) -> RepairReport {
     state.workers().repair.lock().report(clock::mono_ms())
 }
 
-/// The same, with the current number of recovering ranges, and the delays that fill quotas.
+/// The same, with the workers, the current number of recovering ranges, and the delays that fill quotas.
 pub(super) fn current(state: &State) -> RepairReport {
     let mut report = published(state);
     with_local(state, |local| {
         report.recovering_ranges = local.recovering_ranges()
     });
+    report.workers = state.workers().statuses(clock::mono_ms());
     let mut delayed = state.meters.full_quotas();
     delayed.retain(|bucket| state.workers().awaiting_safe_time.lock().contains(bucket));
     let delay = |bucket| PurgeDelay::new(bucket, PurgeDelayCause::ExpiredInQuota, None);
@@ -36,7 +37,6 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
     in_store(state, |state| {
         let mut report = current(state);
         report.node = state.node;
-        report.workers = state.workers().statuses(clock::mono_ms());
         with_local(state, |local| report.buckets = local.bucket_shares());
         for share in &mut report.buckets {
             state.meters.report(share);

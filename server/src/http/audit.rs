@@ -113,7 +113,7 @@ pub(super) async fn refused(
         let reading = async {
             if endpoint == Endpoint::Buckets {
                 let (change, _) = receive::<BucketRequest>(state, request).await.ok()?;
-                return Some(Command::of_bucket(change.command));
+                return Some(Command::of_bucket(&change.command));
             }
             let (change, _) = receive::<MemberRequest>(state, request).await.ok()?;
             Some(Command::of_member(&state.view(), &change.command))

@@ -40,7 +40,7 @@ pub(super) async fn change_bucket(
     request: BucketRequest,
 ) -> Result<BucketReply, Refused> {
     let state = Arc::clone(&connection.state);
-    let entry = Entry::begin(connection, Command::of_bucket(request.command.clone()));
+    let entry = Entry::begin(connection, Command::of_bucket(&request.command));
     finish(
         entry,
         async move { propose::change(&state, &request).await },

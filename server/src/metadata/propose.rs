@@ -10,7 +10,6 @@ use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::bucket_settings::BucketAction;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -325,10 +324,8 @@ fn reply(
         Some(BucketChange::Move(target)) => (target.number, None),
         _ => return Err(NotMade::Failed),
     };
-    let action = request.command.action();
-    let name = action.as_ref().map_or("", BucketAction::name);
     let bucket = view.bucket(number).cloned().or(made);
-    let bucket = bucket.unwrap_or_else(|| Bucket::new(number, name));
+    let bucket = bucket.unwrap_or_else(|| Bucket::new(number, request.command.bucket()));
     Ok(BucketReply {
         cluster: view.cluster,
         epoch: record.point().ordinal(),

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use http::HeaderValue;
 use std::sync::Arc;
 use tokio::sync::{OnceCell, watch};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Higher levels gain little, because preference lists are close to random.
 const ZSTD_LEVEL: i32 = 3;
@@ -23,9 +22,7 @@ pub(crate) struct ServedView {
     pub(crate) encoded: Bytes,
     /// Filled on first use.
     compressed: Arc<OnceCell<Option<Bytes>>>,
-    /// xxh3 of `encoded`.
-    pub(crate) digest: u64,
-    /// The digest as an HTTP entity tag.
+    /// The HTTP entity tag of `encoded`.
     pub(crate) tag: HeaderValue,
     /// The newly assigned ranges that must still be cleared.
     pub(crate) unready: Arc<[OwnershipChange]>,
@@ -34,12 +31,10 @@ pub(crate) struct ServedView {
 impl ServedView {
     pub(crate) fn new(view: Arc<View>) -> Self {
         let encoded = codec::encode(&*view);
-        let digest = xxh3_64(&encoded);
         let tag = HeaderValue::try_from(codec::view_tag(&encoded));
         Self {
             encoded: encoded.into(),
             compressed: Arc::default(),
-            digest,
             tag: tag.expect("digits and quotes can stand in a header"),
             view,
             unready: Arc::default(),
@@ -79,7 +74,6 @@ impl ServedView {
             cluster: self.view.cluster,
             node,
             epoch: self.view.epoch,
-            view_digest: self.digest,
             time_ms,
             disk,
             clock_off: false,

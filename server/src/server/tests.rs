@@ -146,7 +146,7 @@ async fn failure_to_store_an_epoch_is_not_reported_as_a_fork() {
     let store = Arc::new(FaultyStore::default());
     let server = server_with_store(&store, alone(directory.path(), &Authority::new())).await;
     let state = &server.state;
-    let create = BucketCommand::Create(Bucket::new(0, "carts"));
+    let create = BucketCommand::Create(Bucket::new(0, "carts").into());
     let record = metadata::propose(&state.view(), ChangeId::default(), &create).unwrap();
     let point = record.point();
     let offer = Offer::new(vec![record.encode()], point, point);

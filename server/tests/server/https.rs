@@ -568,14 +568,12 @@ async fn view_response_includes_the_time_once_the_clock_is_trusted() {
 }
 
 #[tokio::test]
-async fn heartbeat_reply_includes_the_view_digest() {
+async fn a_heartbeat_is_answered_only_within_its_cluster() {
     let cluster = Cluster::start().await;
     let mut peer = cluster.caller("peer").await;
     let mut hello = heartbeat(NODE);
     let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
     let theirs = Heartbeat::decode(&got.body).unwrap();
-    let view = peer.get("/v1/view").await;
-    assert_eq!(theirs.view_digest, xxhash_rust::xxh3::xxh3_64(&view.body));
     assert!(theirs.time_ms.abs_diff(now_ms()) < 60_000);
     hello.cluster = ClusterId([9; 16]);
     assert_eq!(

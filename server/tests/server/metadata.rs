@@ -5,6 +5,7 @@ use crate::support::{
     Authority, CLUSTER, Caller, Identity, eventually, get, heartbeat, listener, request,
 };
 use annulet_protocol::bucket::Bucket;
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, NodeId};
 use annulet_protocol::message::{
@@ -12,7 +13,7 @@ use annulet_protocol::message::{
 };
 use annulet_protocol::metadata::{
     BucketCommand, BucketReply, BucketRequest, DeleteBucket, Deltas, EpochId, EpochRecord,
-    MetadataQuestion, MetadataRequest, Offer, SetBucket,
+    MetadataQuestion, MetadataRequest, Offer,
 };
 use annulet_protocol::route::Message as _;
 use annulet_protocol::view::View;
@@ -45,7 +46,7 @@ fn asked(change: u8, command: BucketCommand) -> Vec<u8> {
 }
 
 fn create(change: u8, name: &str) -> Vec<u8> {
-    asked(change, BucketCommand::Create(Bucket::new(0, name)))
+    asked(change, BucketCommand::Create(Bucket::new(0, name).into()))
 }
 
 async fn commit_change(admin: &mut Caller, body: Vec<u8>) -> BucketReply {
@@ -84,13 +85,16 @@ async fn bucket_change_is_idempotent_and_reaches_every_node() {
         replicas: 9,
         ..Bucket::new(0, "wide")
     };
-    let invalid = asked(3, BucketCommand::Create(invalid));
+    let invalid = asked(3, BucketCommand::Create(invalid.into()));
     let kind = (400, FailureKind::InvalidInput);
     assert_eq!(refused(&mut admin, invalid).await, kind);
-    let set = SetBucket {
+    let set = ConfigureBucket {
         name: "carts".into(),
-        ttl_ms: Some(5_000),
-        ..SetBucket::default()
+        number: None,
+        settings: BucketSettings {
+            ttl_ms: Some(5_000),
+            ..BucketSettings::default()
+        },
     };
     let set = commit_change(&mut admin, asked(4, BucketCommand::Set(set))).await;
     assert_eq!((set.epoch, set.bucket.ttl_ms), (epoch + 1, Some(5_000)));

@@ -156,13 +156,11 @@ class Client:
         *,
         replicas: int | None = None,
         regions: Iterable[str] | None = None,
-        clients_upgraded: bool = False,
     ) -> None:
         """Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
 
         - `replicas`: the new replication factor in each region, 1 to 7.
         - `regions`: the new home regions, or `["current"]`. `["all"]` or `[]` means every region.
-        - `clients_upgraded`: has no effect.
 
         The cluster finishes the move in the background: see `bucket_move_status`. Raises `Conflict`
         if another move is in progress, or if the bucket already has these settings.

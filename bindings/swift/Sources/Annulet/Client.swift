@@ -171,12 +171,10 @@ public final class Client: Sendable {
     ///   - name: The bucket's name.
     ///   - replicas: The new replication factor in each region, 1 to 7.
     ///   - regions: The new home regions, or `["current"]`. `["all"]` or `[]` means every region.
-    ///   - clientsUpgraded: It has no effect.
     /// - Throws: ``AnnuletError`` of kind `conflict` if another move is in progress, or if the
     ///   bucket already has these settings.
     public func moveBucket(
-        _ name: String, replicas: Int? = nil, regions: [String]? = nil,
-        clientsUpgraded: Bool = false
+        _ name: String, replicas: Int? = nil, regions: [String]? = nil
     ) async throws {
         let options = BucketMoveOptions(replicas: replicas.map(Int64.init), regions: regions)
         try await run { try await self.native.moveBucket(token: $0, name: name, options: options) }

@@ -328,8 +328,7 @@ actor Runner {
             return .nothing
         case "move_bucket":
             try await client.moveBucket(
-                name(step, "name"), replicas: whole(step, "replicas"), regions: regions,
-                clientsUpgraded: step["clients_upgraded"] == .flag(true))
+                name(step, "name"), replicas: whole(step, "replicas"), regions: regions)
             return .nothing
         case "cancel_bucket_move":
             try await client.cancelBucketMove(name(step, "name"))

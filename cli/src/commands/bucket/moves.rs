@@ -34,9 +34,6 @@ pub(crate) struct MoveArgs {
     /// New home regions, or `all`. The bucket is erased from the regions that it leaves
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     regions: Vec<String>,
-    /// It has no effect
-    #[arg(long)]
-    clients_upgraded: bool,
     /// Only show what would be copied, and the disk space afterwards
     #[arg(long)]
     dry_run: bool,
@@ -88,7 +85,6 @@ pub(super) async fn run(client: &Client, args: MoveArgs, common: &Common) -> Res
         let spec = BucketMoveSpec {
             replicas: args.replicas,
             regions: args.regions.clone(),
-            clients_upgraded: args.clients_upgraded,
         };
         let view = client.view();
         let is_moving = view.move_of(bucket.number).is_some_and(|m| !m.is_cancelled);

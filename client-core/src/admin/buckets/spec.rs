@@ -66,8 +66,7 @@ pub struct BucketSpec {
     /// including future ones.
     pub regions: Vec<String>,
     /// Stores keys that agree up to this ASCII character together and in order, so that a
-    /// [scan](crate::ScanOptions::prefix) of one group reads nothing else. It cannot be changed,
-    /// and clients of 0.7.0 cannot use such a bucket.
+    /// [scan](crate::ScanOptions::prefix) of one group reads nothing else. It cannot be changed.
     pub group_by: Option<char>,
     /// The limit on the bytes of the keys and values in one copy of a group. The default is 1 GiB.
     pub group_max_bytes: Option<u64>,

@@ -22,8 +22,7 @@ use crate::attempts::travel_ms;
 use crate::client::{Core, Now, OpContext};
 use crate::error::Result;
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
-use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::features::SHARED_READS;
+use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -42,11 +41,6 @@ pub const KEYS_MAX: usize = 256;
 const SHARED_PART: u16 = (PARTS_MAX - 1) as u16;
 /// Above this mean value size, keys are read separately.
 const MEAN_BYTES_MAX: usize = 4 << 10;
-
-/// Whether the nodes of this view answer shared reads of the bucket.
-pub fn can_share_reads(view: &View, bucket: &Bucket) -> bool {
-    bucket.mode == Mode::Lww || view.feature_level() >= SHARED_READS
-}
 
 /// A batch of gets that share their messages. `R` is the coordinator of a single get.
 pub struct BatchRead<R: BatchedRead> {

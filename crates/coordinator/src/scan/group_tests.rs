@@ -6,8 +6,8 @@ use crate::testing::*;
 use annulet_protocol::features::GROUPS;
 use annulet_protocol::group::{BucketGroups, GROUP_BYTES_DEFAULT, KeyHasher};
 use annulet_protocol::level::Level;
+use annulet_protocol::message::RefusalKind;
 use annulet_protocol::record::Version;
-use annulet_protocol::scan::PageKey;
 use annulet_protocol::session::Token;
 
 /// The timestamp of the version that the session has seen.
@@ -49,16 +49,10 @@ fn scan(core: &mut Core, after: Bytes, selection: &Selection) -> Result<ScanOper
 
 /// A page of keys that need their own reads. It ends at the last one if `is_cut`.
 fn page(keys: &[&'static str], is_cut: bool) -> Page {
-    let key = |key: &&'static str| PageKey {
-        key: Bytes::from(*key),
-        absent: None,
-    };
+    let read = |key: &&'static str| (Bytes::from(*key), refusal(RefusalKind::Other));
     let last = keys.last().filter(|_| is_cut);
-    Page {
-        keys: keys.iter().map(key).collect(),
-        reached: last.map(|key| hasher().storage_key(key.as_bytes())),
-        ..Page::default()
-    }
+    let reached = last.map(|key| hasher().storage_key(key.as_bytes()));
+    page_of(keys.iter().map(read).collect(), reached)
 }
 
 fn unread(key: &'static str) -> Scanned {

@@ -7,8 +7,7 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use annulet_protocol::message::Answer;
-use annulet_protocol::record::Record;
-use annulet_protocol::scan::{Page, PageEntry, PageKey, PageReads};
+use annulet_protocol::scan::{Page, PageReads};
 use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -27,10 +26,8 @@ pub(super) struct Listing {
 pub(super) struct Listed {
     pub(super) position: KeyHash,
     pub(super) key: Bytes,
-    /// The answer to a read. `Unknown` for a [`PageKey`].
+    /// The answer to a read.
     answer: Answer,
-    /// See [`PageKey::absent`].
-    absent: Option<u64>,
 }
 
 impl Listed {
@@ -43,36 +40,27 @@ impl Listed {
 impl Listing {
     /// Returns `None` if the page is malformed.
     pub(super) fn new(node: NodeId, page: Page, hasher: KeyHasher) -> Option<Self> {
-        let listed = |key: Bytes, answer, absent| Listed {
-            position: hasher.position(&key),
-            key,
-            answer,
-            absent,
-        };
-        let of_entry = |PageEntry { key, head, value }| match value {
-            Some(value) => listed(key, Answer::Found(Record { head, value }), None),
-            None => listed(key, Answer::FoundHead(head), None),
-        };
-        let of_key = |PageKey { key, absent }| listed(key, Answer::Unknown, absent);
-        let keys = match page.reads.map(|reads| *reads) {
-            Some(PageReads { keys, .. }) if keys.count() > PAGE_ENTRIES_MAX as usize => {
-                return None;
-            }
-            Some(PageReads { keys, found }) => {
-                let answers = found.read(keys.count())?;
-                let mut all = VecDeque::with_capacity(answers.len());
-                let each = keys.iter().zip(answers);
-                all.extend(each.map(|(key, answer)| listed(key, answer, None)));
-                all
-            }
-            None => {
-                let entries = page.entries.into_iter().map(of_entry);
-                entries.chain(page.keys.into_iter().map(of_key)).collect()
-            }
-        };
+        // A node that ignores `as_reads` must not look empty.
+        if !page.entries.is_empty() || !page.keys.is_empty() {
+            return None;
+        }
+        let mut all = VecDeque::new();
+        if let Some(PageReads { keys, found }) = page.reads.map(|reads| *reads) {
+            let count = Some(keys.count()).filter(|count| *count <= PAGE_ENTRIES_MAX as usize)?;
+            all.reserve_exact(count);
+            all.extend(
+                keys.iter()
+                    .zip(found.read(count)?)
+                    .map(|(key, answer)| Listed {
+                        position: hasher.position(&key),
+                        key,
+                        answer,
+                    }),
+            );
+        }
         Some(Self {
             node,
-            keys,
+            keys: all,
             reached: page.reached,
             floor: page.floor,
         })
@@ -93,22 +81,17 @@ pub(super) fn merge(
             position,
             key,
             answer,
-            mut absent,
         } = first;
         replies.clear();
         replies.push((node, answer));
         for listing in &mut listings {
             let is_same = |other: &mut Listed| other.place() == (position, &key[..]);
             if let Some(other) = listing.keys.pop_front_if(is_same) {
-                absent = absent.filter(|digest| other.absent == Some(*digest));
                 replies.push((listing.node, other.answer));
             }
         }
-        let state = match absent {
-            _ if replies.len() < listings.len() => None,
-            Some(_) => Some(Agreed::Absent),
-            None => agree(&key, &mut replies),
-        };
+        let is_everywhere = replies.len() == listings.len();
+        let state = is_everywhere.then(|| agree(&key, &mut replies)).flatten();
         merged.push(Scanned {
             position,
             key,

@@ -10,7 +10,6 @@ use crate::attempts::{Plan, ReplicaState, Replicas};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Result};
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
-use annulet_protocol::features::SHARED_READS;
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
@@ -94,7 +93,7 @@ impl SearchOperation {
                 value_bytes_max: 0,
                 prefix: Bytes::new(),
                 reverse: false,
-                as_reads: self.ctx.view.feature_level() >= SHARED_READS,
+                as_reads: true,
             });
             effects.push(Effect::Send(self.ctx.send(node, attempt, now, page)));
         }

@@ -65,13 +65,11 @@ fn page(mut entries: Vec<PageEntry>, cut: bool) -> Answer {
     let at = |entry: &PageEntry| key(std::str::from_utf8(&entry.key).expect("text"));
     entries.sort_by_key(at);
     let reached = entries.last().map(at).filter(|_| cut);
-    Answer::Page(Page {
-        floor: Default::default(),
-        entries,
-        reached,
-        keys: Vec::new(),
-        reads: None,
-    })
+    let read = |PageEntry { key, head, value }| match value {
+        Some(value) => (key, Answer::Found(Record { head, value })),
+        None => (key, Answer::FoundHead(head)),
+    };
+    Answer::Page(page_of(entries.into_iter().map(read).collect(), reached))
 }
 
 /// The scan's result: its entries, the keys that need their own read, and its cursor.
@@ -129,13 +127,26 @@ fn one_replica_sends_values_and_the_others_headers() {
 }
 
 #[test]
-fn pages_of_reads_are_requested_only_at_their_feature_level() {
-    for (level, expected) in [(SHARED_READS - 1, false), (SHARED_READS, true)] {
-        let mut view = View::clone(&view(1));
-        view.tip.features.set_level(level);
-        let rig = scan_of(core_of(Arc::new(view)), Level::One, Bytes::new(), LIMITS);
-        let asked = &rig.sent[0].operation;
-        assert!(matches!(asked, Operation::Scan(scan) if scan.as_reads == expected));
+fn a_page_in_the_form_of_an_older_node_is_not_taken_for_an_empty_one() {
+    let (key, absent) = (Bytes::from("k"), None);
+    let pages = [
+        (vec![entry("k", 1, true)], Vec::new()),
+        (Vec::new(), vec![PageKey { key, absent }]),
+    ];
+    for (entries, keys) in pages {
+        let mut rig = scan(Level::All, Bytes::new(), LIMITS);
+        for node in Vec::from_iter(rig.sent.iter().map(|send| send.node.0)) {
+            let (entries, keys) = (entries.clone(), keys.clone());
+            rig.answer(
+                node,
+                Answer::Page(Page {
+                    entries,
+                    keys,
+                    ..Page::default()
+                }),
+            );
+        }
+        assert!(matches!(rig.done, Some(Err(_))), "{:?}", rig.done);
     }
 }
 
@@ -361,7 +372,7 @@ fn joint_scan_prefers_replicas_in_both_sets() {
 }
 
 #[test]
-fn keys_without_records_need_their_own_read_unless_all_agree_on_absence() {
+fn a_strong_bucket_is_scanned_at_a_quorum_and_a_refused_key_needs_its_own_read() {
     for (mode, level, asked) in [
         (Mode::Siblings, Level::Quorum, 2),
         (Mode::Siblings, Level::One, 1),
@@ -373,43 +384,11 @@ fn keys_without_records_need_their_own_read_unless_all_agree_on_absence() {
         let mut rig = scan_of(core_of(Arc::new(view)), level, Bytes::new(), LIMITS);
         let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
         assert_eq!(nodes.len(), asked, "{mode} at {level}");
-        let listed = |keys: &[(&str, Option<u64>)]| {
-            let mut keys: Vec<_> = keys
-                .iter()
-                .map(|(name, absent)| PageKey {
-                    key: Bytes::copy_from_slice(name.as_bytes()),
-                    absent: *absent,
-                })
-                .collect();
-            keys.sort_by_key(|one| key(std::str::from_utf8(&one.key).expect("text")));
-            Answer::Page(Page {
-                keys,
-                ..Page::default()
-            })
-        };
-        let first = [
-            ("there", None),
-            ("gone", Some(1)),
-            ("other", Some(2)),
-            ("one", Some(3)),
-        ];
-        rig.answer(nodes[0], listed(&first));
-        if let Some(second) = nodes.get(1) {
-            let answer = [("there", None), ("gone", Some(1)), ("other", Some(4))];
-            rig.answer(*second, listed(&answer));
+        for node in nodes {
+            let reads = vec![("k".into(), refusal(RefusalKind::Other))];
+            rig.answer(node, Answer::Page(page_of(reads, None)));
         }
-        let done = done(&rig);
-        let expected: &[&str] = match asked {
-            1 => &["there"],
-            _ => &["one", "other", "there"],
-        };
-        assert_eq!(unsettled(&done), expected, "{mode} at {level}");
-        let mut states = done.entries.iter().filter_map(|one| one.state.as_ref());
-        assert!(states.all(|state| *state == Agreed::Absent));
-        assert!(
-            names(&done.entries).contains(&"gone".into()),
-            "{mode} at {level}"
-        );
+        assert_eq!(unsettled(&done(&rig)), ["k"], "{mode} at {level}");
     }
 }
 

@@ -30,12 +30,10 @@ fn commands() {
         number: 2,
         replicas: Some(5),
         regions: vec!["us".into()],
-        clients_upgraded: true,
     });
     check(
         &start,
-        b"\x81\xa4move\x85\xa4name\xa1b\xa6number\x02\xa8replicas\x05\xa7regions\x91\xa2us\
-          \xb0clients_upgraded\xc3",
+        b"\x81\xa4move\x84\xa4name\xa1b\xa6number\x02\xa8replicas\x05\xa7regions\x91\xa2us",
     );
     let name = "b".into();
     check(

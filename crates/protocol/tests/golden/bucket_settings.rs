@@ -16,7 +16,7 @@ fn check(command: &BucketCommand, bytes: &[u8]) {
 
 #[test]
 fn commands_encode_only_the_given_settings() {
-    let create = BucketCommand::CreateWith(ConfigureBucket {
+    let create = BucketCommand::Create(ConfigureBucket {
         name: "b".into(),
         number: None,
         settings: BucketSettings {
@@ -30,7 +30,7 @@ fn commands_encode_only_the_given_settings() {
     );
 
     // Zero and false are changes, so they must be encoded.
-    let set = BucketCommand::SetWith(ConfigureBucket {
+    let set = BucketCommand::Set(ConfigureBucket {
         name: "b".into(),
         number: Some(2),
         settings: BucketSettings {

@@ -6,12 +6,11 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{DecodeError, decode_view, encode};
 use annulet_protocol::ids::{ChangeId, NodeId};
-use annulet_protocol::level::Level;
 use annulet_protocol::limits::{EPOCHS_MAX, REQUEST_OVERHEAD_BYTES};
 use annulet_protocol::metadata::{
     Accept, BucketCommand, BucketReply, BucketRequest, Decided, DeleteBucket, Deltas, EpochId,
     EpochRecord, Granted, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
-    Prepare, Promised, SetBucket,
+    Prepare, Promised,
 };
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::route::Message as _;
@@ -248,39 +247,17 @@ fn bucket_change_encoding_is_stable() {
         change: ChangeId([0xab; 16]),
         command,
     };
-    for (command, expected) in [
-        (
-            BucketCommand::Create(Bucket::new(0, "carts")),
-            "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a66368616e6765c410 \
-             ababababababababababababababababa7636f6d6d616e6481a663726561746587a66e75 \
-             6d62657200a46e616d65a56361727473a46d6f6465a36c7777a87265706c6963617303aa \
-             6475726162696c697479a567726f7570aa726561645f6c6576656ca671756f72756dab77 \
-             726974655f6c6576656ca671756f72756d",
-        ),
-        (
-            BucketCommand::Set(SetBucket {
-                name: "carts".into(),
-                number: Some(4),
-                read_level: Some(Level::One),
-                write_level: None,
-                ttl_ms: Some(0),
-            }),
-            "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a66368616e6765c410 \
-             ababababababababababababababababa7636f6d6d616e6481a373657484a46e616d65a5 \
-             6361727473a66e756d62657204aa726561645f6c6576656ca36f6e65a674746c5f6d7300",
-        ),
-        (
-            BucketCommand::Delete(DeleteBucket {
-                name: "carts".into(),
-                number: Some(4),
-            }),
-            "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a66368616e6765c410 \
-             ababababababababababababababababa7636f6d6d616e6481a664656c65746582a46e61 \
-             6d65a56361727473a66e756d62657204",
-        ),
-    ] {
-        pin(&request(command), BucketRequest::decode, expected);
-    }
+    let delete = BucketCommand::Delete(DeleteBucket {
+        name: "carts".into(),
+        number: Some(4),
+    });
+    pin(
+        &request(delete),
+        BucketRequest::decode,
+        "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a66368616e6765c410 \
+         ababababababababababababababababa7636f6d6d616e6481a664656c65746582a46e61 \
+         6d65a56361727473a66e756d62657204",
+    );
     let reply = BucketReply {
         cluster: CLUSTER,
         epoch: 7,

@@ -1,10 +1,9 @@
 //! Size limits in commands, epoch records and views.
 
-use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::encode;
 use annulet_protocol::features::Features;
-use annulet_protocol::metadata::{BucketChange, BucketCommand, SetBucket};
-use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
+use annulet_protocol::metadata::BucketChange;
+use annulet_protocol::size_limit::{BucketLimit, SizeLimit};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::Debug;
 
@@ -16,34 +15,6 @@ fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, parts: 
     let bytes = parts.concat();
     assert_eq!(encode(value), bytes);
     assert_eq!(&rmp_serde::from_slice::<T>(&bytes).unwrap(), value);
-}
-
-#[test]
-fn the_commands_keep_their_encoding() {
-    let create = CreateWithLimit {
-        bucket: Bucket::new(0, "b"),
-        grace_ms: Some(10_000),
-        limit: SizeLimit::new(4096, true),
-    };
-    let bucket = encode(&create.bucket);
-    let grace = b"\xa8grace_ms\xcd\x27\x10";
-    let start = b"\x81\xb1create_with_limit\x83\xa6bucket";
-    check(
-        &BucketCommand::CreateWithLimit(create),
-        &[start, &bucket, grace, EVICTING],
-    );
-
-    // Zero and false are changes, so they must be encoded.
-    let change = SetWithLimit {
-        set: SetBucket::default(),
-        grace_ms: None,
-        max_bytes: Some(0),
-        evict: Some(false),
-    };
-    let start = b"\x81\xaeset_with_limit\x83\xa3set";
-    let set = encode(&change.set);
-    let end = b"\xa9max_bytes\x00\xa5evict\xc2";
-    check(&BucketCommand::SetWithLimit(change), &[start, &set, end]);
 }
 
 #[test]

@@ -25,7 +25,6 @@ fn heartbeat_encoding_is_stable() {
         cluster: ClusterId([0xc1; 16]),
         node: NodeId(9),
         epoch: 8,
-        view_digest: 0xdead_beef,
         time_ms: 1_700_000_000_002,
         disk: DiskState::Filling,
         clock_off: false,
@@ -53,12 +52,12 @@ fn heartbeat_encoding_is_stable() {
         ..plain.clone()
     };
     let fields = "a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a56570\
-        6f636808ab766965775f646967657374cedeadbeefa774696d655f6d73cf0000018bcfe5\
+        6f636808a774696d655f6d73cf0000018bcfe5\
         6802a46469736ba766696c6c696e67";
     for (heartbeat, golden) in [
-        (plain, format!("86{fields}")),
-        (safe, format!("87{fields}a7736166655f6d7307")),
-        (off, format!("87{fields}a9636c6f636b5f6f6666c3")),
+        (plain, format!("85{fields}")),
+        (safe, format!("86{fields}a7736166655f6d7307")),
+        (off, format!("86{fields}a9636c6f636b5f6f6666c3")),
     ] {
         let bytes = encode(&heartbeat);
         assert_eq!(hex(&bytes), golden);

@@ -51,7 +51,7 @@ fn ballot(number: u64) -> Ballot {
 }
 
 fn create(view: &View, name: &str) -> Bytes {
-    let command = BucketCommand::Create(Bucket::new(0, name));
+    let command = BucketCommand::Create(Bucket::new(0, name).into());
     let change = ChangeId([view.epoch as u8; 16]);
     annulet_ring::metadata::propose(view, change, &command)
         .unwrap()

@@ -5,6 +5,7 @@ use annulet_protocol::ids::ClusterId;
 use annulet_protocol::repair::status::RepairLag;
 use annulet_protocol::status::RegionBacklog;
 use annulet_protocol::view::{Member, MemberState};
+use annulet_protocol::workers::WorkerStatus;
 
 type Change = fn(&mut NodeHealth, &mut Facts);
 
@@ -86,6 +87,11 @@ const CASES: &[(Change, &str)] = &[
         "degradation peer_unreachable: cannot reach kv-2:7400"),
     (|_, facts| facts.corrupt_records = 4,
         "degradation corrupt_records: corrupt records waiting for repair: 4"),
+    (|_, facts| {
+        let mut worker = WorkerStatus::default();
+        (worker.name, worker.state) = ("sweep".into(), WorkerState::Failing);
+        facts.repair.workers = vec![WorkerStatus::default(), worker];
+    }, "degradation worker_failing: its worker `sweep` cannot read the store"),
     (|health, _| health.log_lines_dropped = 9, "degradation log_lines_dropped: log lines dropped"),
     (|_, facts| [2, 3].into_iter().for_each(|node| delay(facts, 1, Cause::Unreachable, Some(node))),
         "degradation purge_delayed: purging delayed in bucket default: unreachable replicas \

@@ -2,30 +2,35 @@
 
 use super::{Rejection, moves, regions};
 use annulet_protocol::bucket::{Bucket, Mode};
-use annulet_protocol::bucket_settings::{BucketAction, BucketSettings, ConfigureBucket};
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{GRACE_FROM_TTL_MS_MIN, GRACE_MS};
+use annulet_protocol::metadata::BucketCommand;
 use annulet_protocol::metadata::{BucketChange, BucketDefaults, BucketGone, BucketGrace};
 use annulet_protocol::regions::BucketRegions;
 use annulet_protocol::size_limit::{BucketLimit, EVICTING_GRACE_MS, SizeLimit};
 use annulet_protocol::view::View;
 
 /// The changes for one epoch record. The first one identifies the bucket.
-pub(super) fn changes(view: &View, action: &BucketAction) -> Result<Vec<BucketChange>, Rejection> {
-    match action {
-        BucketAction::Create(create) => created(view, create),
-        BucketAction::Set(set) => changed(view, set),
-        BucketAction::Delete(delete) => {
+pub(super) fn changes(
+    view: &View,
+    command: &BucketCommand,
+) -> Result<Vec<BucketChange>, Rejection> {
+    match command {
+        BucketCommand::Unknown => Err(super::command::unknown()),
+        BucketCommand::Create(create) => created(view, create),
+        BucketCommand::Set(set) => changed(view, set),
+        BucketCommand::Delete(delete) => {
             let number = named(view, &delete.name, delete.number)?.number;
             Ok(vec![BucketChange::Deleted(BucketGone { number })])
         }
-        BucketAction::Move(command) => {
+        BucketCommand::Move(command) => {
             let bucket = named(view, &command.name, Some(command.number))?;
             Ok(vec![BucketChange::Move(moves::propose(
                 view, bucket, command,
             )?)])
         }
-        BucketAction::CancelMove(command) => {
+        BucketCommand::CancelMove(command) => {
             let bucket = named(view, &command.name, Some(command.number))?;
             moves::check_cancel(view, bucket)?;
             let number = bucket.number;

@@ -31,11 +31,10 @@ pub fn propose(
     change: ChangeId,
     command: &BucketCommand,
 ) -> Result<EpochRecord, Rejection> {
-    let action = command.action().ok_or_else(unknown)?;
     check(
         view,
         EpochRecord {
-            buckets: buckets::changes(view, &action)?,
+            buckets: buckets::changes(view, command)?,
             ..after(view, change)
         },
     )
@@ -355,6 +354,6 @@ fn joined(
     }))
 }
 
-fn unknown() -> Rejection {
+pub(super) fn unknown() -> Rejection {
     Rejection::Invalid("this node's version does not support the change".into())
 }

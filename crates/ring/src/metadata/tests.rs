@@ -5,9 +5,11 @@ use super::*;
 use crate::cluster::Plan;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Durability, Mode};
+use annulet_protocol::bucket_settings::BucketSettings;
+use annulet_protocol::bucket_settings::ConfigureBucket;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::level::Level;
-use annulet_protocol::metadata::{BucketCommand, DeleteBucket, MetadataAnswer, SetBucket};
+use annulet_protocol::metadata::{BucketCommand, DeleteBucket, MetadataAnswer};
 use annulet_protocol::view::{Member, MemberState};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -47,7 +49,7 @@ fn first_of(servers: &[u64]) -> View {
 }
 
 fn create(name: &str) -> BucketCommand {
-    BucketCommand::Create(Bucket::new(0, name))
+    BucketCommand::Create(Bucket::new(0, name).into())
 }
 
 fn delete(name: &str) -> BucketCommand {
@@ -58,10 +60,17 @@ fn delete(name: &str) -> BucketCommand {
 }
 
 fn set(name: &str, ttl_ms: Option<u64>) -> BucketCommand {
-    BucketCommand::Set(SetBucket {
-        name: name.into(),
-        ttl_ms,
-        ..SetBucket::default()
+    changing(name, |settings| settings.ttl_ms = ttl_ms)
+}
+
+fn changing(name: &str, change: impl FnOnce(&mut BucketSettings)) -> BucketCommand {
+    let mut settings = BucketSettings::default();
+    change(&mut settings);
+    let (name, number) = (name.into(), None);
+    BucketCommand::Set(ConfigureBucket {
+        name,
+        number,
+        settings,
     })
 }
 
@@ -116,13 +125,15 @@ fn invalid_bucket_command_is_refused_with_its_reason() {
     assert!(conflict(create("default")).contains("already"));
     assert!(conflict(delete("carts")).contains("bucket `carts` no longer exists"));
     assert!(conflict(set("carts", None)).contains("bucket `carts` no longer exists"));
-    let other = SetBucket {
+    let other = ConfigureBucket {
         name: "default".into(),
         number: Some(9),
-        ..SetBucket::default()
+        settings: BucketSettings {
+            ..BucketSettings::default()
+        },
     };
     assert!(conflict(BucketCommand::Set(other)).contains("no longer exists"));
-    let invalid = |bucket: Bucket| match step(&view, &BucketCommand::Create(bucket)) {
+    let invalid = |bucket: Bucket| match step(&view, &BucketCommand::Create(bucket.into())) {
         Err(Rejection::Invalid(why)) => why,
         other => panic!("{other:?}"),
     };
@@ -147,19 +158,16 @@ fn invalid_bucket_command_is_refused_with_its_reason() {
 #[test]
 fn strong_bucket_rejects_levels_other_than_quorum() {
     let create = |read_level| {
-        BucketCommand::Create(Bucket {
-            mode: Mode::Strong,
-            read_level,
-            ..Bucket::new(0, "strong")
-        })
+        BucketCommand::Create(
+            Bucket {
+                mode: Mode::Strong,
+                read_level,
+                ..Bucket::new(0, "strong")
+            }
+            .into(),
+        )
     };
-    let set = |write_level| {
-        BucketCommand::Set(SetBucket {
-            name: "strong".into(),
-            write_level: Some(write_level),
-            ..SetBucket::default()
-        })
-    };
+    let set = |level| changing("strong", |settings| settings.write_level = Some(level));
     let refused = |view: &View, command| match step(view, &command) {
         Err(Rejection::Invalid(why)) => assert!(why.contains("takes no level"), "{why}"),
         other => panic!("{other:?}"),
@@ -250,21 +258,27 @@ fn command(numbers: (u8, u8, u8)) -> BucketCommand {
     let (kind, name, ttl) = numbers;
     let name = format!("b{name}");
     match kind {
-        0 | 1 => BucketCommand::Create(Bucket {
-            replicas: 1 + ttl % 3,
-            mode: if ttl % 2 == 0 {
-                Mode::Lww
-            } else {
-                Mode::Siblings
-            },
-            ..Bucket::new(u32::from(ttl), &name)
-        }),
-        2 => BucketCommand::Set(SetBucket {
+        0 | 1 => BucketCommand::Create(
+            Bucket {
+                replicas: 1 + ttl % 3,
+                mode: if ttl % 2 == 0 {
+                    Mode::Lww
+                } else {
+                    Mode::Siblings
+                },
+                ..Bucket::new(u32::from(ttl), &name)
+            }
+            .into(),
+        ),
+        2 => BucketCommand::Set(ConfigureBucket {
             name,
             number: None,
-            read_level: (ttl % 2 == 0).then_some(Level::One),
-            write_level: (ttl % 3 == 0).then_some(Level::All),
-            ttl_ms: (ttl % 5 > 0).then_some(u64::from(ttl)),
+            settings: BucketSettings {
+                read_level: (ttl % 2 == 0).then_some(Level::One),
+                write_level: (ttl % 3 == 0).then_some(Level::All),
+                ttl_ms: (ttl % 5 > 0).then_some(u64::from(ttl)),
+                ..BucketSettings::default()
+            },
         }),
         _ => delete(&name),
     }

@@ -1,6 +1,6 @@
 //! Describes administrative requests for the log, in the words of the CLI.
 
-use annulet_protocol::bucket_settings::{BucketAction, BucketSettings};
+use annulet_protocol::bucket_settings::BucketSettings;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::members::MemberCommand;
 use annulet_protocol::metadata::BucketCommand;
@@ -24,20 +24,18 @@ impl Command {
         }
     }
 
-    pub(in crate::http) fn of_bucket(command: BucketCommand) -> Self {
-        let Some(action) = command.action() else {
-            return Self::named("unknown");
-        };
-        let command = match &action {
-            BucketAction::Create(new) => Self::named("bucket create").with_settings(&new.settings),
-            BucketAction::Set(set) => Self::named("bucket set").with_settings(&set.settings),
-            BucketAction::Delete(_) => Self::named("bucket delete"),
-            BucketAction::Move(to) => Self::named("bucket move")
+    pub(in crate::http) fn of_bucket(command: &BucketCommand) -> Self {
+        let logged = match command {
+            BucketCommand::Unknown => return Self::named("unknown"),
+            BucketCommand::Create(new) => Self::named("bucket create").with_settings(&new.settings),
+            BucketCommand::Set(set) => Self::named("bucket set").with_settings(&set.settings),
+            BucketCommand::Delete(_) => Self::named("bucket delete"),
+            BucketCommand::Move(to) => Self::named("bucket move")
                 .with("replicas", to.replicas)
                 .with_regions(&to.regions),
-            BucketAction::CancelMove(_) => Self::named("bucket move --cancel"),
+            BucketCommand::CancelMove(_) => Self::named("bucket move --cancel"),
         };
-        command.with_bucket(action.name())
+        logged.with_bucket(command.bucket())
     }
 
     pub(in crate::http) fn of_member(view: &View, command: &MemberCommand) -> Self {

@@ -42,8 +42,7 @@ pub(crate) struct Candidate {
     pub(crate) feature_level: u32,
     /// Whether a member of a cluster has recently sent a heartbeat to its address.
     pub(crate) is_sought: bool,
-    /// Whether it holds a request of `annulet cluster found`. Nodes of 0.7.0 do not say.
-    #[serde(default)]
+    /// Whether it holds a request of `annulet cluster found`.
     pub(crate) is_permitted: bool,
 }
 

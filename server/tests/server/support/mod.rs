@@ -42,7 +42,6 @@ pub(crate) fn heartbeat(node: NodeId) -> Heartbeat {
         cluster: CLUSTER,
         node,
         epoch: 1,
-        view_digest: 0,
         time_ms: 0,
         disk: DiskState::Ok,
         clock_off: false,

@@ -62,7 +62,7 @@ pub fn measure(view: &View, loss: f64, costs: Costs) -> Figures {
 
 fn propagate_epoch(world: &mut World, proposer: usize) -> f64 {
     let bucket = Bucket::new(0, &format!("bucket-{}", world.view.epoch));
-    let command = BucketCommand::Create(bucket);
+    let command = BucketCommand::Create(bucket.into());
     let record = metadata::propose(&world.view, ChangeId::default(), &command);
     let began_ms = world.now_ms;
     world.commit(proposer, &record.expect("a new bucket"));

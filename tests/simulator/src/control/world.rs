@@ -310,7 +310,6 @@ fn heartbeat(view: &View) -> Heartbeat {
         cluster: view.cluster,
         node: id(0),
         epoch: 100_000,
-        view_digest: u64::MAX,
         time_ms: 1_800_000_000_000,
         disk: DiskState::Ok,
         clock_off: false,

@@ -41,7 +41,7 @@ impl World {
             1 if self.members && view.members.len() > 2 => self.leaves(view, change),
             2.. if self.members => self.follows(view, change),
             _ => {
-                let command = BucketCommand::Create(Bucket::new(0, &format!("b{number}")));
+                let command = BucketCommand::Create(Bucket::new(0, &format!("b{number}")).into());
                 metadata::propose(view, change, &command).ok()
             }
         }

@@ -13,7 +13,7 @@ use super::oracle::KeyId;
 use super::sessions::Floor;
 use super::workload::{AppCall, value_of};
 use super::world::{World, key_bytes};
-use annulet_coordinator::batch::read::{BatchRead, BatchedRead, can_share_reads};
+use annulet_coordinator::batch::read::{BatchRead, BatchedRead};
 use annulet_coordinator::batch::write::BatchWrite;
 use annulet_coordinator::batch::{Callback, Parts};
 use annulet_coordinator::client::{Call, Core, Now, OpContext};
@@ -65,10 +65,8 @@ struct Companion {
 
 impl World {
     /// Whether this get runs in a batch. As in the client, those of a session do not.
-    pub(crate) fn batches_get(&self, start: &OpContext, floor: &Floor) -> bool {
-        self.options.batches
-            && floor.known.is_none()
-            && can_share_reads(&start.view, start.bucket())
+    pub(crate) fn batches_get(&self, floor: &Floor) -> bool {
+        self.options.batches && floor.known.is_none()
     }
 
     /// A strong get as a member of a batch. Each companion is in the history of its key, because it

@@ -107,7 +107,6 @@ impl World {
             number,
             replicas: Some(replicas),
             regions,
-            clients_upgraded: true,
         });
         self.operator
             .members

@@ -6,10 +6,11 @@ use super::scenario::Micros;
 use super::server::State;
 use super::world::{Event, World};
 use annulet_protocol::bucket::{Bucket, Durability};
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 use annulet_protocol::ids::{ChangeId, Incarnation};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
-    BucketCommand, DeleteBucket, EpochRecord, MetadataAnswer, MetadataQuestion, Offer, SetBucket,
+    BucketCommand, DeleteBucket, EpochRecord, MetadataAnswer, MetadataQuestion, Offer,
 };
 use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
@@ -77,23 +78,29 @@ impl World {
             return BucketCommand::Delete(DeleteBucket { name, number: None });
         }
         if rng.random_bool(0.3) {
-            return BucketCommand::Set(SetBucket {
+            return BucketCommand::Set(ConfigureBucket {
                 name,
                 number: None,
-                read_level: rng.random_bool(0.5).then_some(Level::Quorum),
-                write_level: rng.random_bool(0.5).then_some(Level::All),
-                ttl_ms: rng.random_bool(0.5).then(|| rng.random_range(0..600)),
+                settings: BucketSettings {
+                    read_level: rng.random_bool(0.5).then_some(Level::Quorum),
+                    write_level: rng.random_bool(0.5).then_some(Level::All),
+                    ttl_ms: rng.random_bool(0.5).then(|| rng.random_range(0..600)),
+                    ..BucketSettings::default()
+                },
             });
         }
-        BucketCommand::Create(Bucket {
-            replicas: rng.random_range(1..=3).max(least),
-            durability: if rng.random_bool(0.5) {
-                Durability::Group
-            } else {
-                Durability::Async
-            },
-            ..Bucket::new(0, &name)
-        })
+        BucketCommand::Create(
+            Bucket {
+                replicas: rng.random_range(1..=3).max(least),
+                durability: if rng.random_bool(0.5) {
+                    Durability::Group
+                } else {
+                    Durability::Async
+                },
+                ..Bucket::new(0, &name)
+            }
+            .into(),
+        )
     }
 
     fn submit_change(&mut self, change: Change) {

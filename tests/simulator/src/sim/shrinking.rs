@@ -111,7 +111,6 @@ impl World {
             number,
             replicas: Some(replicas),
             regions: Vec::new(),
-            clients_upgraded: true,
         });
         let wishes = &mut self.operator.members.wishes;
         wishes.push_back(Command::Bucket(command));

@@ -288,7 +288,7 @@ impl World {
         let deadline_us = self.at_mono(client, start.deadline_ms);
         let key = (app_call.bucket.number, app_call.key);
         let floor = self.session_floor(client, key, start.key_id);
-        let batched = (ask.is_get() && self.batches_get(&start, &floor)).then(|| start.clone());
+        let batched = (ask.is_get() && self.batches_get(&floor)).then(|| start.clone());
         let mut machine = self.strong_machine(ask, start, task)?;
         if matches!(ask, Ask::Look { .. } | Ask::Commit { .. }) {
             machine = machine.in_update();

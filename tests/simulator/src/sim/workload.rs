@@ -280,7 +280,7 @@ impl World {
             return self.make_scan(client, start, page);
         }
         let is_siblings = app_call.bucket.mode == Mode::Siblings;
-        if matches!(app_call.action, Action::Get) && self.batches_get(&start, floor) {
+        if matches!(app_call.action, Action::Get) && self.batches_get(floor) {
             return Ok(if is_siblings {
                 Machine::BatchedSiblings(self.make_batched_get(client, app_call, &start)?.0)
             } else {

@@ -114,7 +114,6 @@ fn to(replicas: Option<u8>, regions: &[&str]) -> BucketMoveSpec {
     BucketMoveSpec {
         replicas,
         regions: regions.iter().map(|name| (*name).to_owned()).collect(),
-        ..BucketMoveSpec::default()
     }
 }
 
@@ -182,10 +181,7 @@ async fn commands_plan_refuse_move_and_erase() {
     }
     assert_eq!(admin.newest_view().await.unwrap().bucket_move(), None);
 
-    let (code, text) = run(
-        &cluster,
-        "move default --replicas 2 --clients-upgraded --json",
-    );
+    let (code, text) = run(&cluster, "move default --replicas 2 --json");
     assert_eq!(code, Some(0), "{text}");
     let json: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(json["plan"]["regions"][0]["replicas_after"], 2);

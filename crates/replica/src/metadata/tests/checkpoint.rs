@@ -2,7 +2,8 @@
 
 use super::super::checkpoint::EVERY;
 use super::*;
-use annulet_protocol::metadata::{MemberChange, MemberGone, SetBucket};
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
+use annulet_protocol::metadata::{MemberChange, MemberGone};
 
 /// The epoch that most of these tests advance to, some way past the first checkpoint.
 const LAST: u64 = EVERY + 20;
@@ -20,10 +21,13 @@ fn advance_to(server: &mut Server, last: u64) -> Vec<u64> {
     while server.log.view().epoch < last {
         let now = server.log.view();
         let number = now.epoch + 1;
-        let set = SetBucket {
+        let set = ConfigureBucket {
             name: "default".into(),
-            ttl_ms: Some(number),
-            ..SetBucket::default()
+            number: None,
+            settings: BucketSettings {
+                ttl_ms: Some(number),
+                ..BucketSettings::default()
+            },
         };
         let record =
             annulet_ring::metadata::propose(now, ChangeId::default(), &BucketCommand::Set(set));

@@ -121,7 +121,7 @@ fn list_length_can_change_but_not_below_a_replication_factor() {
         replicas: 5,
         ..Bucket::new(0, "five")
     };
-    let create = BucketCommand::Create(of_five);
+    let create = BucketCommand::Create(of_five.into());
     let why = propose(&view, CHANGE, &create).unwrap_err().to_string();
     assert!(why.contains("annulet cluster set --list-length 5"), "{why}");
 

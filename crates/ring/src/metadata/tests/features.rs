@@ -5,7 +5,7 @@ use crate::metadata::features::Reports;
 use annulet_protocol::features::{BASE, MINIMUM, SUPPORTED};
 use annulet_protocol::limits::{GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
 use annulet_protocol::members::{LeaveMember, MemberCommand};
-use annulet_protocol::metadata::{BucketGrace, CreateWithGrace, SetWithGrace};
+use annulet_protocol::metadata::BucketGrace;
 
 const CHANGE: ChangeId = ChangeId([1; 16]);
 const HOUR_MS: u64 = 3_600_000;
@@ -41,11 +41,7 @@ fn with_ttl(ttl_ms: Option<u64>) -> Bucket {
 }
 
 fn set_grace(grace_ms: u64) -> BucketCommand {
-    let set = SetBucket {
-        name: "default".into(),
-        ..SetBucket::default()
-    };
-    BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms })
+    changing("default", |settings| settings.grace_ms = Some(grace_ms))
 }
 
 #[test]
@@ -152,14 +148,15 @@ fn a_new_bucket_takes_its_grace_from_a_shorter_ttl_once() {
         (Some(2 * HOUR_MS), 2 * HOUR_MS),
         (Some(GRACE_MS + 1), GRACE_MS),
     ] {
-        let view = step(&raised(), &BucketCommand::Create(with_ttl(ttl_ms))).unwrap();
+        let view = step(&raised(), &BucketCommand::Create(with_ttl(ttl_ms).into())).unwrap();
         assert_eq!(view.grace_ms(2), grace_ms, "{ttl_ms:?}");
         let view = step(&view, &set("new", Some(3 * HOUR_MS))).unwrap();
         assert_eq!(view.grace_ms(2), grace_ms, "{ttl_ms:?}");
     }
     for grace_ms in [GRACE_MS_MIN, GRACE_MS] {
-        let bucket = with_ttl(Some(1));
-        let create = BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms });
+        let mut create = ConfigureBucket::from(with_ttl(Some(1)));
+        create.settings.grace_ms = Some(grace_ms);
+        let create = BucketCommand::Create(create);
         assert_eq!(step(&raised(), &create).unwrap().grace_ms(2), grace_ms);
     }
 }

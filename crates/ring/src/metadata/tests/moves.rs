@@ -49,7 +49,6 @@ fn to(replicas: Option<u8>, regions: &[&str]) -> BucketCommand {
         number: 1,
         replicas,
         regions: regions.iter().map(|name| (*name).to_owned()).collect(),
-        ..MoveBucket::default()
     })
 }
 

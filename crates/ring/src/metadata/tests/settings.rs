@@ -1,10 +1,10 @@
 //! Tests of the commands that carry any settings.
 
 use super::*;
-use annulet_protocol::bucket_settings::{BucketAction, BucketSettings, ConfigureBucket};
+use annulet_protocol::bucket_settings::{BucketSettings, ConfigureBucket};
 
-fn change_default(settings: BucketSettings) -> BucketAction {
-    BucketAction::Set(ConfigureBucket {
+fn change_default(settings: BucketSettings) -> BucketCommand {
+    BucketCommand::Set(ConfigureBucket {
         name: "default".into(),
         number: Some(1),
         settings,
@@ -21,7 +21,7 @@ fn all_settings_change_in_one_epoch() {
         regions: vec!["current".into()],
         ..BucketSettings::default()
     });
-    let view = step(&before, &action.command()).unwrap();
+    let view = step(&before, &action).unwrap();
     assert_eq!(view.epoch, before.epoch + 1);
     assert_eq!(view.buckets[0].ttl_ms, Some(60_000));
     assert_eq!(view.grace_ms(1), 10_000);
@@ -34,7 +34,7 @@ fn fixed_setting_may_be_repeated_but_not_changed() {
     let check = |adjust: fn(&mut BucketSettings), refused: Option<&str>| {
         let mut settings = BucketSettings::default();
         adjust(&mut settings);
-        let result = step(&first(3), &change_default(settings).command());
+        let result = step(&first(3), &change_default(settings));
         let why = refused.map(|name| format!("the {name} of bucket `default` cannot be changed"));
         assert_eq!(result.err(), why.map(Rejection::Invalid));
     };
@@ -48,6 +48,6 @@ fn fixed_setting_may_be_repeated_but_not_changed() {
         replicas: Some(1),
         ..BucketSettings::default()
     });
-    let refused = step(&first(3), &fewer.command());
+    let refused = step(&first(3), &fewer);
     assert!(matches!(refused, Err(Rejection::Invalid(why)) if why.contains("annulet bucket move")));
 }

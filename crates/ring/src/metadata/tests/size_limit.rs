@@ -3,35 +3,23 @@
 use super::*;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::GRACE_MS;
-use annulet_protocol::size_limit::{
-    BYTES_MAX, BYTES_MIN, CreateWithLimit, EVICTING_GRACE_MS, SetWithLimit, SizeLimit,
-};
+use annulet_protocol::size_limit::{BYTES_MAX, BYTES_MIN, EVICTING_GRACE_MS, SizeLimit};
 
 const HOUR_MS: u64 = 3_600_000;
 /// The number of the bucket that the tests create.
 const NEW: u32 = 2;
 
 /// Creates a bucket with a quota of 4 KiB, unless `adjust` changes that.
-fn created(adjust: impl FnOnce(&mut CreateWithLimit)) -> Result<View, Rejection> {
-    let mut create = CreateWithLimit {
-        bucket: Bucket::new(0, "new"),
-        grace_ms: None,
-        limit: SizeLimit::new(4096, false),
-    };
-    adjust(&mut create);
-    step(&first(1), &BucketCommand::CreateWithLimit(create))
+fn created(adjust: impl FnOnce(&mut BucketSettings)) -> Result<View, Rejection> {
+    let mut create = ConfigureBucket::from(Bucket::new(0, "new"));
+    create.settings.max_bytes = Some(4096);
+    adjust(&mut create.settings);
+    step(&first(1), &BucketCommand::Create(create))
 }
 
 fn change(max_bytes: Option<u64>, evict: Option<bool>, grace_ms: Option<u64>) -> BucketCommand {
-    let set = SetBucket {
-        name: "new".into(),
-        ..SetBucket::default()
-    };
-    BucketCommand::SetWithLimit(SetWithLimit {
-        set,
-        grace_ms,
-        max_bytes,
-        evict,
+    changing("new", |set| {
+        (set.max_bytes, set.evict, set.grace_ms) = (max_bytes, evict, grace_ms)
     })
 }
 
@@ -50,9 +38,9 @@ fn the_default_grace_is_short_only_with_eviction() {
         (true, None, Some(GRACE_MS), GRACE_MS),
     ] {
         let view = created(|create| {
-            create.limit.evict = evict;
+            create.evict = Some(evict);
             create.grace_ms = grace_ms;
-            create.bucket.ttl_ms = ttl_ms;
+            create.ttl_ms = ttl_ms;
         });
         assert_eq!(view.unwrap().grace_ms(NEW), expected);
     }
@@ -91,7 +79,7 @@ fn update_keeps_omitted_settings_and_only_enabling_eviction_cuts_grace() {
 
 #[test]
 fn a_limit_must_be_in_range() {
-    let with = |bytes| created(|create| create.limit.max_bytes = bytes);
+    let with = |bytes| created(|create| create.max_bytes = Some(bytes));
     with(BYTES_MIN).unwrap();
     let view = with(BYTES_MAX).unwrap();
     check_refused(with(0), "out of range");
@@ -108,7 +96,7 @@ fn a_limit_must_be_in_range() {
 fn eviction_requires_a_limit_and_mode_lww() {
     let evict = |max_bytes| change(max_bytes, Some(true), None);
     for mode in [Mode::Siblings, Mode::Strong] {
-        let view = created(|create| create.bucket.mode = mode).unwrap();
+        let view = created(|create| create.mode = Some(mode)).unwrap();
         check_refused(step(&view, &evict(None)), "requires mode lww");
     }
     let view = step(&first(1), &create("new")).unwrap();

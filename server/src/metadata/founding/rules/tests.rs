@@ -73,15 +73,6 @@ fn empty_peers_found_only_if_one_of_them_is_permitted_in_both_rounds() {
 }
 
 #[test]
-fn a_report_without_the_permission_grants_none() {
-    let report = StartupReport::Empty(candidate(1));
-    let text = toml::to_string(&report).unwrap();
-    let older = text.replace("is_permitted = false\n", "");
-    assert_ne!(older, text);
-    assert_eq!(toml::from_str(&older), Ok(report));
-}
-
-#[test]
 fn a_node_that_is_not_among_its_peers_never_founds() {
     check_waits(
         4,

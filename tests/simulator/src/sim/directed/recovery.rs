@@ -39,7 +39,7 @@ impl Stage {
 
     /// A node proposes an epoch.
     fn create_bucket(&mut self, server: usize, name: &str) {
-        let command = BucketCommand::Create(Bucket::new(0, name));
+        let command = BucketCommand::Create(Bucket::new(0, name).into());
         let change = self.world.new_change(command);
         self.world.begin_change(server, change);
     }

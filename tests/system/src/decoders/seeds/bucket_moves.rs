@@ -60,7 +60,6 @@ fn add_commands(seeds: &mut Seeds) {
         number: 4,
         replicas: Some(1),
         regions: layout().regions,
-        clients_upgraded: true,
     });
     let cancel = BucketCommand::CancelMove(CancelMove { name, number: 4 });
     for (file, command) in [("move", start), ("cancel_move", cancel)] {

@@ -17,13 +17,12 @@ use annulet_protocol::metadata::recovery::{
 };
 use annulet_protocol::metadata::{
     Accept, BucketChange, BucketCommand, BucketGrace, BucketReply, BucketRequest, Copies,
-    CopiesOver, CreateWithGrace, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted,
-    ListPlace, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer, Prepare,
-    Promised, SetBucket, SetWithGrace,
+    CopiesOver, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListPlace,
+    MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer, Prepare, Promised,
 };
-use annulet_protocol::regions::{AllowedRegions, BucketRegions, CreateWithRegions, SetRegions};
+use annulet_protocol::regions::{AllowedRegions, BucketRegions};
 use annulet_protocol::siblings::merges::Merge;
-use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
+use annulet_protocol::size_limit::{BucketLimit, SizeLimit};
 use annulet_protocol::view::{Member, MemberState};
 use bytes::Bytes;
 
@@ -285,27 +284,8 @@ fn add_regions(seeds: &mut Seeds) {
         ..epoch_record()
     };
     seeds.add("epoch_record", "regions", encode(&homed));
-    let create = BucketCommand::CreateWithRegions(CreateWithRegions {
-        bucket: Bucket::new(0, "pages"),
-        grace_ms: Some(60_000),
-        limit: Some(SizeLimit::new(1 << 30, true)),
-        regions: regions(),
-    });
-    let set = BucketCommand::SetRegions(SetRegions {
-        name: "pages".into(),
-        number: 3,
-        regions: regions(),
-    });
     let cluster = CLUSTER;
     let change = ChangeId([0xab; 16]);
-    for (file, command) in [("create_with_regions", create), ("set_regions", set)] {
-        let request = BucketRequest {
-            cluster,
-            change,
-            command,
-        };
-        seeds.add("bucket_request", file, encode(&request));
-    }
     let request = MemberRequest {
         cluster,
         change,
@@ -323,31 +303,6 @@ fn add_limits(seeds: &mut Seeds) {
         ..epoch_record()
     };
     seeds.add("epoch_record", "size_limits", encode(&limited));
-    let create = CreateWithLimit {
-        bucket: Bucket::new(0, "pages"),
-        grace_ms: Some(60_000),
-        limit,
-    };
-    let set = SetWithLimit {
-        set: SetBucket {
-            name: "pages".into(),
-            ..SetBucket::default()
-        },
-        grace_ms: Some(60_000),
-        max_bytes: Some(0),
-        evict: Some(false),
-    };
-    for (file, command) in [
-        ("create_with_limit", BucketCommand::CreateWithLimit(create)),
-        ("set_with_limit", BucketCommand::SetWithLimit(set)),
-    ] {
-        let request = BucketRequest {
-            cluster: CLUSTER,
-            change: ChangeId([0xab; 16]),
-            command,
-        };
-        seeds.add("bucket_request", file, encode(&request));
-    }
 }
 
 fn add_bucket_settings(seeds: &mut Seeds) {
@@ -371,8 +326,8 @@ fn add_bucket_settings(seeds: &mut Seeds) {
         },
     };
     for (file, command) in [
-        ("create_with", BucketCommand::CreateWith(configure.clone())),
-        ("set_with", BucketCommand::SetWith(configure)),
+        ("create_with", BucketCommand::Create(configure.clone())),
+        ("set_with", BucketCommand::Set(configure)),
     ] {
         let request = BucketRequest {
             cluster: CLUSTER,
@@ -384,59 +339,14 @@ fn add_bucket_settings(seeds: &mut Seeds) {
 }
 
 fn add_buckets(seeds: &mut Seeds) {
-    let name = String::from("carts");
-    let number = Some(4);
-    let set = SetBucket {
-        name: name.clone(),
-        number,
-        read_level: Some(Level::One),
-        write_level: Some(Level::Explicit { read: 1, write: 2 }),
-        ttl_ms: Some(0),
-    };
-    let merged = Bucket {
-        mode: Mode::Siblings,
-        ttl_ms: Some(60_000),
-        merge: Some(Merge::Union),
-        ..Bucket::new(0, &name)
-    };
-    let create_with_grace = CreateWithGrace {
-        bucket: merged.clone(),
-        grace_ms: 60_000,
-    };
-    let set_with_grace = SetWithGrace {
-        set: set.clone(),
-        grace_ms: 60_000,
-    };
-    for (file, command) in [
-        (
-            "create_with_grace",
-            BucketCommand::CreateWithGrace(create_with_grace),
-        ),
-        (
-            "set_with_grace",
-            BucketCommand::SetWithGrace(set_with_grace),
-        ),
-        ("create", BucketCommand::Create(Bucket::new(0, &name))),
-        ("create_merged", BucketCommand::Create(merged)),
-        ("set", BucketCommand::Set(set)),
-        (
-            "delete",
-            BucketCommand::Delete(DeleteBucket { name, number }),
-        ),
-    ] {
-        let request = BucketRequest {
-            cluster: CLUSTER,
-            change: ChangeId([0xab; 16]),
-            command,
-        };
-        seeds.add("bucket_request", file, encode(&request));
-    }
-    let unnamed = BucketRequest {
+    let (name, number) = (String::from("carts"), Some(4));
+    let delete = encode(&BucketRequest {
         cluster: CLUSTER,
         change: ChangeId([0xab; 16]),
-        command: BucketCommand::Create(Bucket::new(0, "carts")),
-    };
-    let unnamed = changed(&encode(&unnamed), b"\xa4name", b"\xa4game");
+        command: BucketCommand::Delete(DeleteBucket { name, number }),
+    });
+    let unnamed = changed(&delete, b"\xa4name", b"\xa4game");
+    seeds.add("bucket_request", "delete", delete);
     seeds.add("bucket_request", "without_name", unnamed);
     let reply = BucketReply {
         cluster: CLUSTER,

@@ -142,7 +142,6 @@ pub(super) fn heartbeat() -> Heartbeat {
         cluster: CLUSTER,
         node: NodeId(9),
         epoch: 8,
-        view_digest: 0xdead_beef,
         time_ms: 1_700_000_000_002,
         disk: DiskState::Filling,
         clock_off: false,
