@@ -309,7 +309,7 @@ fn creation_failed(error: rcgen::Error) -> Failure {
     Failure::failed(format!("cannot create the certificate: {error}"))
 }
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const CLOCK_ALLOWANCE: Duration = Duration::from_secs(60 * 60);
+const DAY: Duration = Duration::from_hours(24);
+const CLOCK_ALLOWANCE: Duration = Duration::from_hours(1);
 /// The X.509 limit for a common name.
 const NAME_BYTES_MAX: usize = 64;

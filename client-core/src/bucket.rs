@@ -84,10 +84,7 @@ const ROOM_TRY_MS_MIN: u32 = 250;
 /// Keys are 1 to 4,096 bytes. Values are up to 16 MiB, unless the cluster sets another limit.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// let profiles = client.bucket("default");
 /// profiles.put("user:bucket", "Ada").await?;
 /// let profile = profiles.get("user:bucket").await?;

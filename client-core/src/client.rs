@@ -41,10 +41,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(1);
 /// Connect once per program and reuse the client.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// let profiles = client.bucket("default");
 /// // A client and its clones accept any number of concurrent calls.
 /// let same = client.clone().bucket("default");
@@ -72,10 +69,7 @@ struct Inner {
 /// The status of one node, as [`Client::members`] reports it.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// for member in client.members().await {
 ///     let stored = member.report.map_or(0, |report| report.stored_bytes);
 ///     println!("{} is {} and holds {stored} bytes", member.address, member.state);
@@ -111,10 +105,7 @@ pub struct MemberStatus {
 /// The hints that one node holds for unreachable replicas.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// for member in client.hints().await {
 ///     match member.report {
 ///         Ok(report) => println!("{}: {} of {} bytes", member.id, report.bytes, report.bytes_max),
@@ -258,10 +249,7 @@ impl Client {
     /// The name of the bucket that the URL or the profile gives, or else `default`.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let bucket = client.bucket(client.default_bucket());
     /// assert_eq!(bucket.name(), "default");
     /// # Ok(()) }
@@ -274,10 +262,7 @@ impl Client {
     /// bucket does not exist, operations on the handle fail.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::ErrorKind;
     ///
     /// let profiles = client.bucket("default");
@@ -294,10 +279,7 @@ impl Client {
     /// Starts a session, whose buckets provide read-your-writes and monotonic reads.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::{Level, ReadOptions};
     ///
     /// let session = client.session();
@@ -316,10 +298,7 @@ impl Client {
     /// Resumes a session from a token that [`Session::to_bytes`] exported.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::{Level, ReadOptions};
     ///
     /// let session = client.session();
@@ -344,10 +323,7 @@ impl Client {
     /// until a call has connected it.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let view = client.view();
     /// assert!(view.bucket_named("default").is_some());
     /// println!("{} nodes, values of up to {} bytes", view.members.len(), view.value_bytes_max);
@@ -360,10 +336,7 @@ impl Client {
     /// A snapshot of this client's counters.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// client.bucket("default").get("statistics:1").await?;
     /// let statistics = client.statistics();
     /// assert_eq!((statistics.reads, statistics.errors), (1, 0));
@@ -384,10 +357,7 @@ impl Client {
     /// move does not look like one without progress reports.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// for member in client.members().await {
     ///     match member.error {
     ///         None => assert_eq!(member.state, "up"),
@@ -479,10 +449,7 @@ impl Client {
     /// Within the same second it finishes releases of locks. A held lock is no longer renewed.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::ErrorKind;
     ///
     /// let profiles = client.bucket("default");
@@ -576,10 +543,7 @@ impl Client {
     /// Up to 512 nodes are queried at a time, each with a timeout of two seconds.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let reports = client.hints().await.into_iter().filter_map(|member| member.report.ok());
     /// let waiting: u64 = reports.flat_map(|report| report.waiting).map(|one| one.count).sum();
     /// println!("{waiting} hints are waiting for unreachable replicas");

@@ -22,7 +22,7 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 ///
 /// let profile = Profile::find(None)?;
 /// let config = Config {
-///     idle_after: Duration::from_secs(600),
+///     idle_after: Duration::from_mins(10),
 ///     ..Config::of(&profile)
 /// };
 /// let client = Client::connect_with(profile, config).await?;
@@ -52,7 +52,7 @@ impl Default for Config {
             timeout: TIMEOUT_DEFAULT,
             level: None,
             connections_max: connections_max(crate::platform::files_max()),
-            idle_after: Duration::from_secs(60),
+            idle_after: Duration::from_mins(1),
             check_one_in: 10,
         }
     }

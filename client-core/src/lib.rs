@@ -119,6 +119,16 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+/// The hidden start of an example that has a `client`. It runs only beside a test cluster.
+macro_rules! connected {
+    () => {
+        r#" # #[tokio::main(flavor = "current_thread")]
+ # async fn main() -> annulet::Result<()> {
+ # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+ # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;"#
+    };
+}
+
 // Ahead of the others: documentation lists methods in the order of the modules.
 mod client;
 

@@ -14,10 +14,7 @@ use std::time::Duration;
 /// Options of a read. By default, the settings of the bucket and the client apply.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("default");
 /// use annulet::{Level, ReadOptions};
 /// use std::time::Duration;
@@ -45,17 +42,14 @@ pub struct ReadOptions {
 /// Options of a write. By default, the settings of the bucket and the client apply.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let sessions = client.bucket("default");
 /// use annulet::{Level, Ttl, WriteOptions};
 /// use std::time::Duration;
 ///
 /// let options = WriteOptions {
 ///     level: Some(Level::All),
-///     ttl: Ttl::After(Duration::from_secs(1_800)),
+///     ttl: Ttl::After(Duration::from_mins(30)),
 ///     ..WriteOptions::default()
 /// };
 /// sessions.put_with("session:options", "user:1", &options).await?;
@@ -84,10 +78,7 @@ pub struct WriteOptions {
 /// base64.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let carts = client.bucket("carts");
 /// # carts.delete("user:context").await?;
 /// use annulet::{Context, WriteOptions};
@@ -116,10 +107,7 @@ impl Context {
     /// Whether the context covers no values.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// assert!(annulet::Context::default().is_empty());
     /// // The context is empty unless the bucket's mode is `siblings`.
@@ -134,10 +122,7 @@ impl Context {
     /// Serializes the context.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// carts.put("user:to_bytes", "apples").await?;
     /// if let Some(cart) = carts.get("user:to_bytes").await? {
@@ -153,10 +138,7 @@ impl Context {
     /// Restores a context from [`Context::to_bytes`]. It is only validated when a write uses it.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// use annulet::{Context, WriteOptions};
     ///
@@ -199,17 +181,14 @@ impl FromStr for Context {
 /// The time to live of a value.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let sessions = client.bucket("default");
 /// use annulet::{Ttl, WriteOptions};
 /// use std::time::Duration;
 ///
 /// for (ttl, expires) in [
 ///     (Ttl::Never, false),
-///     (Ttl::After(Duration::from_secs(1_800)), true),
+///     (Ttl::After(Duration::from_mins(30)), true),
 ///     (Ttl::Until(4_102_444_800_000), true), // the year 2100
 /// ] {
 ///     let options = WriteOptions { ttl, ..WriteOptions::default() };
@@ -236,10 +215,7 @@ pub enum Ttl {
 /// The result of a get: a value and its metadata.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let carts = client.bucket("carts");
 /// # carts.delete("user:entry").await?;
 /// carts.put("user:entry", "apples").await?;
@@ -277,10 +253,7 @@ impl Entry {
     /// never. Use it to copy siblings individually, since a merged value has only one expiry time.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// # carts.delete("user:siblings_with_expiry").await?;
     /// use annulet::{Ttl, WriteOptions};
@@ -322,10 +295,7 @@ pub(crate) fn expires_at_ms(head: &Head) -> Option<u64> {
 /// The result of a successful write.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("default");
 /// let written = profiles.put("user:written", "Ada").await?;
 /// let profile = profiles.get("user:written").await?;

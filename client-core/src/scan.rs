@@ -30,10 +30,7 @@ const FULL_BYTES: usize = 8 << 20;
 /// Options of a scan.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("plain");
 /// use annulet::ScanOptions;
 ///
@@ -93,10 +90,7 @@ impl Default for ScanOptions {
 /// One page of a scan.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("plain");
 /// use annulet::ScanOptions;
 ///
@@ -126,10 +120,7 @@ pub struct ScanPage {
 /// One key in a [`ScanPage`].
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("plain");
 /// profiles.put("entry:1", "Ada").await?;
 /// let mut scan = profiles.scan(annulet::ScanOptions::default())?;
@@ -167,10 +158,7 @@ impl ScanEntry {
     /// [`Entry::siblings_with_expiry`](crate::Entry::siblings_with_expiry).
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// carts.put("user:scanned_with_expiry", "apples").await?;
     /// let mut scan = carts.scan(annulet::ScanOptions::default())?;
@@ -209,10 +197,7 @@ impl ScanEntry {
 /// level reaches a replica that has it. A key that is written or deleted meanwhile may be missed.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let profiles = client.bucket("plain");
 /// profiles.put("scan:1", "Ada").await?;
 /// let mut scan = profiles.scan(annulet::ScanOptions::default())?;
@@ -346,10 +331,7 @@ impl Scan {
     /// Dropping the future loses no entries.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("plain");
     /// profiles.put("next_page:1", "Ada").await?;
     /// let mut scan = profiles.scan(annulet::ScanOptions::default())?;
@@ -402,10 +384,7 @@ impl Scan {
     /// no cursor: to resume later or to retry after an error, use [`Scan::next_page`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("plain");
     /// use futures_util::TryStreamExt;
     ///
@@ -431,10 +410,7 @@ impl Scan {
     /// There may be none, for example with a rare prefix. `None`: the scan has no position yet.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let mut scan = client.bucket("plain").scan(Default::default())?;
     /// let limit = std::time::Duration::from_secs(1);
     /// let page = match tokio::time::timeout(limit, scan.next_page()).await {

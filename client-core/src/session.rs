@@ -10,9 +10,10 @@ use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::ClusterId;
 use annulet_protocol::session::{Known, Token};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use futures_util::future::{join_all, select_ok};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -31,10 +32,7 @@ use tokio::time::timeout;
 /// reachable replica is recent enough.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// use annulet::{Level, ReadOptions};
 ///
 /// let session = client.session();
@@ -107,10 +105,7 @@ impl Session {
     /// Returns a handle to a bucket whose reads and writes belong to this session.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let session = client.session();
     /// // Both buckets share the session. A bucket from `client.bucket` has none.
     /// let (profiles, locks) = (session.bucket("default"), session.bucket("strong"));
@@ -130,10 +125,7 @@ impl Session {
     /// grouped buckets. Sign and encrypt it, or keep it out of browsers.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let session = client.session();
     /// session.bucket("default").put("user:bytes", "Ada").await?;
     /// let token = session.to_bytes().await?;
@@ -182,9 +174,8 @@ impl State {
         Err(Error::new(ErrorKind::InvalidInput, why))
     }
 
-    /// Every update leaves the memory consistent, so a poisoned lock is still usable.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     /// The newest state of a key that the session has seen.

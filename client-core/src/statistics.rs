@@ -9,10 +9,7 @@ macro_rules! counters {
         /// Counters of a client's activity since it was created.
         ///
         /// ```
-        /// # #[tokio::main(flavor = "current_thread")]
-        /// # async fn main() -> annulet::Result<()> {
-        /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-        /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+        #[doc = connected!()]
         /// let profiles = client.bucket("default");
         /// let before = client.statistics();
         /// profiles.put("user:statistics", "Ada").await?;
@@ -39,10 +36,7 @@ macro_rules! counters {
             /// All counters as pairs of name and value, for logging or export.
             ///
             /// ```
-            /// # #[tokio::main(flavor = "current_thread")]
-            /// # async fn main() -> annulet::Result<()> {
-            /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-            /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+            #[doc = connected!()]
             /// for (name, count) in client.statistics().by_name() {
             ///     println!("annulet_client_{name}_total {count}");
             /// }

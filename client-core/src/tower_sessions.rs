@@ -7,13 +7,14 @@ mod scopes;
 
 use crate::facade::prefix;
 use crate::{Bucket, Committed, Entry, Error, ErrorKind, Mode, Ttl, WriteOptions};
+use annulet_protocol::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use changes::{Fields, reconcile};
 use scopes::Scope;
 use serde_json::json;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use tokio::sync::OwnedMutexGuard;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{self, SessionStore};
@@ -78,10 +79,7 @@ impl Store {
     /// A store in this bucket, with the circuit breaker on. It never uses a near cache.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
     /// # Ok(()) }
     /// ```
@@ -100,10 +98,7 @@ impl Store {
     /// does not pass on. A session is then valid only under that name.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
     /// let store = store.with_cookie_name("admin");
     /// # Ok(()) }
@@ -119,10 +114,7 @@ impl Store {
     /// two.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
     /// let store = store.with_approximate(true);
     /// # Ok(()) }
@@ -136,10 +128,7 @@ impl Store {
     /// Turns the [circuit breaker](crate::Client::with_circuit_breaker) on or off for this store.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let store = annulet::tower_sessions::Store::new(client.bucket("strong"));
     /// let store = store.with_circuit_breaker(false);
     /// # Ok(()) }
@@ -151,7 +140,7 @@ impl Store {
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// Waits for the earlier writes of a session.

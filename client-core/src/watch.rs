@@ -10,11 +10,12 @@ use crate::options::Entry;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::level::Level;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use futures_util::Stream;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 use task::Subscriber;
 pub(crate) use task::{Subscription, WatchTasks};
@@ -26,10 +27,7 @@ use tokio::sync::futures::OwnedNotified;
 /// It is also a [`Stream`] of the items that [`Watch::next`] returns.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let flags = client.bucket("default");
 /// use annulet::WatchEvent;
 /// use futures_util::TryStreamExt;
@@ -65,10 +63,7 @@ pub struct WatchOptions {
 /// The state of a watched key.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let flags = client.bucket("default");
 /// use annulet::WatchEvent;
 ///
@@ -98,10 +93,7 @@ impl Watch {
     /// event.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("default");
     /// let watch = flags.watch("flag:next");
     /// assert_eq!(watch.next().await.transpose()?, Some(annulet::WatchEvent::Absent));
@@ -125,10 +117,7 @@ impl Watch {
     /// Ends the watch from any task. Pending and later calls of [`Watch::next`] return `None`.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("default");
     /// let watch = flags.watch("flag:close");
     /// watch.close();
@@ -247,7 +236,6 @@ impl Mailbox {
     }
 }
 
-/// No holder leaves its data half changed, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -253,7 +253,7 @@ mod tests {
     #[tokio::test]
     async fn a_reservation_keeps_waiting_only_while_values_are_delivered() {
         let budget = Budget::new(2 * MIB);
-        let wait = Duration::from_secs(600);
+        let wait = Duration::from_mins(10);
         let _stuck = budget.reserve(MIB, wait).await.unwrap();
         let mut waiting = pin!(budget.reserve_unless_stalled(2 * MIB, wait, STALL));
         for _ in 0..3 {
@@ -277,7 +277,7 @@ mod tests {
             }
         };
         let all = join_all((0..20).map(upload));
-        let finished = timeout(Duration::from_secs(60), all).await;
+        let finished = timeout(Duration::from_mins(1), all).await;
         assert!(finished.is_ok(), "deadlock");
         assert_eq!(budget.used_bytes(), 0);
     }

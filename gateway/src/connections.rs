@@ -278,7 +278,7 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 /// For the TLS handshake, and again for the first request's headers or for Redis's `AUTH`.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 /// Probes free the slot of an idle Redis client whose machine has disappeared.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE_AFTER: Duration = Duration::from_mins(1);
 const LINGER_MAX: Duration = Duration::from_secs(2);
 pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -2,6 +2,7 @@
 
 use crate::budget::Budget;
 use crate::text;
+use annulet_protocol::sync::Mutex;
 use annulet_redis::session::Counts;
 use http::StatusCode;
 use prometheus_client::encoding::text::encode;
@@ -10,7 +11,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, PoisonError};
 
 pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
 
@@ -124,7 +124,7 @@ impl RedisMetrics {
     }
 
     fn is_new(&self, labels: [&'static str; 2], message: &str) -> bool {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let logged = logged.entry(labels).or_default();
         logged.len() < MESSAGES_LOGGED_MAX && logged.insert(message.to_owned())
     }

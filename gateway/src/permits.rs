@@ -3,8 +3,9 @@
 //! A bucket with a backlog, or with unreachable replicas, may hold all shared permits. The others
 //! then use a reserve, of which each bucket gets only a part.
 
+use annulet_protocol::sync::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// A bucket's part of the reserve is the number of shared permits divided by this.
@@ -52,7 +53,7 @@ impl Permits {
     }
 
     fn part_of(&self, bucket: &str) -> Arc<Semaphore> {
-        let mut parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.parts.lock();
         parts
             .get(bucket)
             .and_then(Weak::upgrade)
@@ -91,6 +92,6 @@ mod tests {
         let names = (0..1_000).map(|number| number.to_string());
         let held: Vec<_> = names.flat_map(|name| take_all(&permits, &name)).collect();
         assert_eq!(held.len(), 96);
-        assert!(permits.parts.lock().unwrap().len() <= PARTS + 1);
+        assert!(permits.parts.lock().len() <= PARTS + 1);
     }
 }

@@ -23,11 +23,12 @@ use crate::connections::{Connection, Limits, Service, Stream};
 use crate::credentials::Credentials;
 use crate::metrics::RedisMetrics;
 use annulet::Client;
+use annulet_protocol::sync::Mutex;
 use annulet_redis::script::Cache;
 use annulet_redis::session::{self, Host, Job, Settings, Size, Status, Work};
 use rustls::ServerConfig;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 use tokio::sync::watch;
 
@@ -187,7 +188,7 @@ impl Host for Redis {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// For the other arguments of a command with a value of the maximum size.

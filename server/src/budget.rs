@@ -1,7 +1,8 @@
 //! Limits on work in flight: memory, operations and queued bytes.
 
+use annulet_protocol::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 
 /// A non-blocking counting semaphore.
 #[derive(Debug)]
@@ -111,7 +112,7 @@ impl Reservation {
 
     /// Returns `false`, and changes nothing, if the amount does not fit.
     pub(crate) fn grow(&self, more: usize) -> bool {
-        let mut share = self.share.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut share = self.share.lock();
         if let Some(share) = share.as_mut() {
             return share.grow(more);
         }
@@ -121,10 +122,7 @@ impl Reservation {
 
     /// Takes all that is reserved.
     pub(crate) fn take(&self) -> Option<Share> {
-        self.share
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.share.lock().take()
     }
 }
 
@@ -160,7 +158,7 @@ impl Gate {
     }
 
     pub(crate) fn enter(&self, bytes: usize) -> Entered<'_> {
-        let mut inside = self.inside.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inside = self.inside.lock();
         let ticket = inside.next_ticket;
         inside.next_ticket += 1;
         let waits = |inside: &mut Inside| {
@@ -188,7 +186,7 @@ impl Gate {
 
 impl Drop for Entered<'_> {
     fn drop(&mut self) {
-        let mut inside = self.0.inside.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inside = self.0.inside.lock();
         inside.bytes -= self.1;
         inside.threads -= 1;
         self.0.wake(&inside);

@@ -4,10 +4,11 @@
     reason = "this is the module that clippy.toml sends callers to"
 )]
 
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::time::Now;
 use annulet_protocol::time::node::{NodeClock, NodeTime};
 use arc_swap::ArcSwap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The wall clock, in milliseconds since the Unix epoch; 0 before it.
@@ -80,8 +81,7 @@ impl ClusterClock {
 
     /// Changes the clock, and publishes the result.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut NodeClock, Now) -> T) -> T {
-        // No change leaves the clock invalid, so a poisoned lock is still usable.
-        let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clock = self.clock.lock();
         let result = change(&mut clock, read());
         self.time.store(Arc::new(clock.time()));
         result

@@ -3,10 +3,11 @@
 //! A destination that is slow, full or closed must not stop the node, so one thread does all the
 //! writing, and lines that do not fit or cannot be written are dropped and counted.
 
+use annulet_protocol::sync::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The sending end of the queue. Each call of [`Write::write`] is one line, and neither blocks nor
@@ -77,7 +78,7 @@ impl Write for LogQueue {
 impl Shared {
     /// No code that holds the lock can panic between two changes, so poisoning is harmless.
     fn lock(&self) -> MutexGuard<'_, Queued> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queued.lock()
     }
 
     fn write_to(&self, mut destination: impl Write) {

@@ -36,6 +36,7 @@ use crate::state::State;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Heartbeat;
 use annulet_protocol::route::{Endpoint, Hello, Message};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::peers::heartbeat::{self, Heartbeats};
@@ -44,7 +45,7 @@ use futures_util::{Stream, StreamExt, stream};
 use link::{Call, Reuse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -133,7 +134,7 @@ impl Peers {
 
     /// The overlay of a view. It is computed again only when the members have changed.
     pub(crate) fn overlay(&self, view: &View) -> Arc<Overlay> {
-        let mut overlay = self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut overlay = self.overlay.lock();
         if overlay.members() != view.members.ids() {
             *overlay = Arc::new(Overlay::new(view.members.ids()));
         }
@@ -142,7 +143,7 @@ impl Peers {
 
     /// Whether a peer has answered a heartbeat recently. Meaningful for peers of every round.
     pub(crate) fn is_heard(&self, node: NodeId) -> bool {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = self.heard.lock();
         let there = self.every * ROUNDS_ALIVE;
         heard
             .get(&node)
@@ -152,7 +153,7 @@ impl Peers {
     /// Records a heartbeat from any member, because it may become a voter before its next one.
     /// Returns whether a lost peer seems to have returned.
     pub(crate) fn record_heartbeat(&self, member: NodeId) -> bool {
-        let mut heard_at = self.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut heard_at = self.heard_at.lock();
         heard_at.retain(|_, at| clock::since(*at) < self.every * ROUNDS_ALIVE);
         heard_at.insert(member, clock::now());
         self.heartbeats().handle_heartbeat(member)
@@ -166,24 +167,20 @@ impl Peers {
     /// Whether heartbeats with a voter work in both directions, with a grace period after startup.
     /// A voter that is reachable but cannot reach others cannot get anything decided.
     pub(crate) fn is_in_touch(&self, voter: NodeId) -> bool {
-        let heard_at = self.heard_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard_at = self.heard_at.lock();
         let last = heard_at.get(&voter).copied().unwrap_or(self.began);
         clock::since(last) < self.every * ROUNDS_ALIVE && self.is_heard(voter)
     }
 
     /// Records the nodes that do not answer the controller, which this node is or was.
     pub(crate) fn set_unanswered(&self, nodes: Vec<NodeId>) {
-        *self
-            .unanswered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = nodes;
+        *self.unanswered.lock() = nodes;
     }
 
     /// The silent neighbors, and the nodes that do not answer the controller.
     pub(crate) fn unreachable(&self) -> BTreeSet<NodeId> {
         let silent = self.heartbeats().silences().into_iter().map(|one| one.node);
         let unanswered = self.unanswered.lock();
-        let unanswered = unanswered.unwrap_or_else(PoisonError::into_inner);
         silent.chain(unanswered.iter().copied()).collect()
     }
 
@@ -211,7 +208,7 @@ impl Peers {
 
     /// Rate-limits the warning.
     fn may_warn(&self) -> bool {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         let may = warned.is_none_or(|at| clock::since(at) >= WARN_EVERY);
         if may {
             *warned = Some(clock::now());
@@ -220,14 +217,12 @@ impl Peers {
     }
 
     pub(crate) fn heartbeats(&self) -> MutexGuard<'_, Heartbeats> {
-        self.heartbeats
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.heartbeats.lock()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Heard>> {
         // A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 }
 

@@ -51,6 +51,7 @@ use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind, W
 use annulet_protocol::record::Version;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::siblings::message::Replicated;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_replica::fair::{FairQueue, Flow, Pieces, Size, Turns};
 use annulet_replica::hints::forward::Forwarder;
@@ -71,7 +72,7 @@ use split::{Split, is_repair_write};
 use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, MutexGuard, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use sync_waiters::{SyncWait, SyncWaiters};
@@ -705,9 +706,8 @@ impl Shared {
     }
 }
 
-/// The pipeline's locked values are valid after each call, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn thread(name: String, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {

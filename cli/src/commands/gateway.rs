@@ -187,7 +187,7 @@ fn database(text: &str) -> Result<(u32, Database), &'static str> {
 
 fn timeout(text: &str) -> Result<Duration, String> {
     let timeout = units::duration(text)?;
-    if !(Duration::from_millis(1)..=Duration::from_secs(600)).contains(&timeout) {
+    if !(Duration::from_millis(1)..=Duration::from_mins(10)).contains(&timeout) {
         return Err("the timeout must be between 1ms and 10m".to_owned());
     }
     Ok(timeout)

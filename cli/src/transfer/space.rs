@@ -109,4 +109,4 @@ const PROBE_BYTES: u64 = 1 << 40;
 /// A write takes up to this many times its size while it is logged, flushed and compacted.
 const AMPLIFICATION: u64 = 4;
 /// Applications write too, so the disks are measured at least this often.
-const MEASURE_EVERY: Duration = Duration::from_secs(60);
+const MEASURE_EVERY: Duration = Duration::from_mins(1);

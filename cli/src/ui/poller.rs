@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub(super) const INTERVAL_MAX: Duration = Duration::from_secs(60);
+pub(super) const INTERVAL_MAX: Duration = Duration::from_mins(1);
 
 pub(super) struct Poller {
     client: Client,

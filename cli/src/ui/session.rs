@@ -7,12 +7,12 @@
 use crate::failure::Failure;
 use crate::{output, seeds};
 use annulet_gateway::reply::Refusal;
+use annulet_protocol::sync::Mutex;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use subtle::ConstantTimeEq;
 
 pub(super) struct Session {
@@ -41,7 +41,7 @@ impl Session {
 
     /// Spends the request's token, prints a new link, and returns the secret.
     pub(super) fn sign_in(&self, headers: &HeaderMap) -> Result<&str, Refusal> {
-        let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut token = self.token.lock();
         let why = "the link is wrong or was already used: open the last one that `annulet ui` \
                    printed";
         require(headers, &token, why)?;

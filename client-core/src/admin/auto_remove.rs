@@ -31,7 +31,7 @@ impl Client {
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
     /// let mut changes = annulet::admin::AutoRemoveChanges::default();
-    /// changes.after = Some(Some(std::time::Duration::from_secs(30 * 60)));
+    /// changes.after = Some(Some(std::time::Duration::from_mins(30)));
     /// client.set_auto_remove(&changes).await?;
     /// # Ok(()) }
     /// ```
@@ -54,10 +54,7 @@ impl Client {
     /// decommission that has begun.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let node = client.view().members[0].id;
     /// client.set_maintenance(node, true).await?;
     /// assert!(client.view().auto_remove().is_in_maintenance(node));

@@ -40,7 +40,7 @@ pub use spec::BucketSpec;
 /// use std::time::Duration;
 ///
 /// let options = BucketOptions {
-///     ttl: Some(Duration::from_secs(30 * 86_400)),
+///     ttl: Some(Duration::from_hours(720)),
 ///     merge: Some(Merge::Union),
 ///     ..BucketOptions::new(Mode::Siblings)
 /// };
@@ -109,7 +109,7 @@ impl BucketOptions {
 /// use std::time::Duration;
 ///
 /// let changes = BucketChanges {
-///     ttl: Ttl::After(Duration::from_secs(3_600)),
+///     ttl: Ttl::After(Duration::from_hours(1)),
 ///     read_level: Some(Level::One),
 ///     ..BucketChanges::default()
 /// };
@@ -139,10 +139,7 @@ impl Client {
     /// Prefer [`Client::create_bucket_with`], which takes every setting.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-create-{}", std::process::id());
     /// use annulet::{BucketOptions, ErrorKind, Mode};
     ///
@@ -181,15 +178,12 @@ impl Client {
     /// but at least 1 hour. [`View::grace_ms`](crate::admin::View::grace_ms) returns it.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-grace-{}", std::process::id());
     /// use annulet::{BucketOptions, Mode};
     /// use std::time::Duration;
     ///
-    /// let (options, grace) = (BucketOptions::new(Mode::Lww), Duration::from_secs(600));
+    /// let (options, grace) = (BucketOptions::new(Mode::Lww), Duration::from_mins(10));
     /// let bucket = client.create_bucket_with_grace(&name, &options, grace).await?;
     /// assert_eq!(client.view().grace_ms(bucket.number), 600_000);
     /// # client.delete_bucket(&name).await?;
@@ -218,10 +212,7 @@ impl Client {
     /// [`View::size_limit`](crate::admin::View::size_limit) returns its size limit.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-cache-{}", std::process::id());
     /// use annulet::admin::BucketSpec;
     ///
@@ -325,17 +316,14 @@ impl Client {
     /// [`Client::set_bucket_with`] for the settings in [`BucketChanges`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-set-{}", std::process::id());
     /// use annulet::{BucketChanges, BucketOptions, Mode, Ttl};
     /// use std::time::Duration;
     ///
     /// client.create_bucket(&name, &BucketOptions::new(Mode::Lww)).await?;
     /// let changes = BucketChanges {
-    ///     ttl: Ttl::After(Duration::from_secs(3_600)),
+    ///     ttl: Ttl::After(Duration::from_hours(1)),
     ///     ..BucketChanges::default()
     /// };
     /// let now = client.set_bucket(&name, &changes).await?;
@@ -361,10 +349,7 @@ impl Client {
     /// The whole change is validated first, but an outage can then leave only the regions changed.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-set-with-{}", std::process::id());
     /// use annulet::{Level, admin::BucketSpec};
     ///
@@ -398,10 +383,7 @@ impl Client {
     /// Reads all settings of a bucket. They can create another bucket like it.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let settings = client.bucket_spec("default").await?;
     /// assert_eq!(settings.mode, Some(annulet::Mode::Lww));
     /// # Ok(()) }
@@ -422,10 +404,7 @@ impl Client {
     /// is a different bucket and starts empty.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-delete-{}", std::process::id());
     /// use annulet::{BucketOptions, ErrorKind, Mode};
     ///
@@ -452,10 +431,7 @@ impl Client {
     /// view if no node returns a newer one.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let buckets = client.buckets().await?;
     /// for bucket in &buckets {
     ///     println!("{}: {}, {} replicas", bucket.name, bucket.mode, bucket.replicas);
@@ -483,10 +459,7 @@ impl Client {
     /// program that keeps asking for a missing bucket makes it ask about four times a second.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let found = client.find_bucket("default").await?;
     /// assert_eq!(found.map(|bucket| bucket.name), Some("default".into()));
     /// assert_eq!(client.find_bucket("defualt").await?, None);

@@ -28,10 +28,7 @@ impl Client {
     /// reached all nodes; the cluster then raises its level by itself.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let status = client.feature_status().await;
     /// for node in &status.holdouts {
     ///     println!("{} keeps the cluster at level {}", node.address, status.level);

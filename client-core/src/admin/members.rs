@@ -41,10 +41,7 @@ impl Client {
     /// the cluster rebalances a few partitions at a time while it keeps serving requests.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::admin::MemberChanges;
     ///
     /// let member = client.view().members[0].clone();
@@ -154,10 +151,7 @@ impl Client {
     /// Existing buckets keep their replication factor.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let length = client.view().table.list_length;
     /// // The length is unchanged, so no data moves.
     /// client.set_list_length(length).await?;

@@ -12,10 +12,7 @@ impl Client {
     /// scrapes. The node has two seconds to answer.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let node = client.view().members[0].id;
     /// let metrics = client.node_metrics(node).await?;
     /// assert!(metrics.lines().any(|line| line.starts_with("annulet_reads_total ")));

@@ -40,10 +40,7 @@ impl Client {
     /// role.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-move-{}", std::process::id());
     /// # client.create_bucket(&name, &annulet::BucketOptions::new(annulet::Mode::Lww)).await?;
     /// use annulet::admin::{BucketMoveSpec, MovePhase};
@@ -165,10 +162,7 @@ impl Client {
     /// The progress of a bucket's move. Its phase is [`MovePhase::Done`] if there is none.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let status = client.bucket_move_status("default").await?;
     /// println!("{}: {} partitions left", status.phase, status.partitions_left);
     /// # Ok(()) }
@@ -191,10 +185,7 @@ impl Client {
     /// affected. It requires the `admin` role.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// client.erase_deleted_buckets().await?;
     /// println!("waiting for {:?}", client.erasure_status().await?.waits_for);
     /// # Ok(()) }
@@ -210,10 +201,7 @@ impl Client {
     /// The progress of [`Client::erase_deleted_buckets`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let status = client.erasure_status().await?;
     /// println!("{}; unconfirmed: {:?}", status.phase, status.unconfirmed);
     /// # Ok(()) }

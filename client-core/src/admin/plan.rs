@@ -25,10 +25,7 @@ impl Client {
     /// [`Client::remove_member`] or [`Client::set_list_length`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::admin::{JoiningNode, RingChange};
     ///
     /// let join = RingChange::Join(JoiningNode {
@@ -69,10 +66,7 @@ impl Client {
     /// left.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let progress = client.progress().await?;
     /// if !progress.is_still() {
     ///     println!("{:.0} partition replicas left to move", progress.replicas_left);
@@ -93,10 +87,7 @@ impl Client {
     /// is a dry run of [`Client::accept_loss`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let one = client.view().members[0].id;
     /// for loss in client.plan_loss(&[one]).await? {
     ///     println!("{}: {} partitions would be lost", loss.bucket, loss.partitions.len());
@@ -119,10 +110,7 @@ impl Client {
     /// Fetches the newest view from the nodes. Returns the cached view if none has a newer one.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let view = client.newest_view().await?;
     /// assert!(view.ordinal() <= client.view().ordinal());
     /// # Ok(()) }
@@ -140,10 +128,7 @@ impl Client {
     /// one node at a time, and check again before each one.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let server = client.view().members[0].id;
     /// let reply = client.safe_to_stop(server).await?;
     /// for reason in &reply.reasons {

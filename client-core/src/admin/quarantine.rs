@@ -216,4 +216,4 @@ fn invalid(node: NodeId, why: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Internal, why)
 }
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// Recovery waits several times for unreachable nodes, of which there may be thousands.
 const TIMEOUTS: Timeouts = Timeouts {
-    total: Duration::from_secs(300),
+    total: Duration::from_mins(5),
     server: Duration::from_secs(RECOVERY_SECONDS_MAX),
 };
 
@@ -21,10 +21,7 @@ impl Client {
     /// A dry run of [`Client::recover`]: reports what it would find and do, and changes nothing.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use annulet::admin::RecoverOutcome;
     ///
     /// let found = client.plan_recovery().await?;

@@ -13,10 +13,7 @@ impl Client {
     /// the bucket out of regions that are added later. `["all"]` removes the setting.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let name = format!("example-regions-{}", std::process::id());
     /// use annulet::{BucketOptions, Mode};
     ///
@@ -43,10 +40,7 @@ impl Client {
     /// the `admin` role.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// client.set_allowed_regions(&["eu".into(), "us".into()]).await?;
     /// assert_eq!(client.view().allowed_regions(), ["eu", "us"]);
     /// client.set_allowed_regions(&["all".into()]).await?;

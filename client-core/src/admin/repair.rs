@@ -84,10 +84,7 @@ impl Client {
     /// 512 nodes at a time, and each has two seconds to answer. The call itself does not fail.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let status = client.repair_status().await;
     /// for bucket in client.buckets().await? {
     ///     if let Some(size) = status.bucket_size(bucket.number) {
@@ -125,10 +122,7 @@ impl RepairStatus {
     /// of the ring that the reports cover.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let number = client.buckets().await?[0].number;
     /// if let Some(size) = client.repair_status().await.bucket_size(number) {
     ///     println!("{} keys, {} bytes", size.keys, size.bytes);
@@ -144,10 +138,7 @@ impl RepairStatus {
     /// [`RepairStatus::bucket_size`] of all buckets by their numbers, in one pass over the reports.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let status = client.repair_status().await;
     /// for (number, size) in status.bucket_sizes() {
     ///     assert_eq!(status.bucket_size(number), Some(size));
@@ -167,10 +158,7 @@ impl RepairStatus {
     /// The purge delays that any node reports, each once, sorted by bucket number.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// for delay in client.repair_status().await.purge_delays() {
     ///     println!("bucket {}: {}", delay.bucket, delay.cause.as_str());
     /// }
@@ -224,10 +212,7 @@ impl MemberRepair {
     /// report, or has not compared with each of its peers since it started.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// for member in client.repair_status().await.members {
     ///     println!("{}: {:?} ms", member.address, member.lag_ms());
     /// }

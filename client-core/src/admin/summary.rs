@@ -21,10 +21,7 @@ impl Client {
     /// node is unreachable.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// let summary = client.summary().await?;
     /// let stored: u64 = summary.zones.iter().map(|zone| zone.stored_bytes).sum();
     /// println!("{stored} bytes stored, {} nodes down", summary.unreachable.len());

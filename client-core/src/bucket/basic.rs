@@ -9,10 +9,7 @@ impl Bucket {
     /// Reads a key. Returns `None` if it is absent or has expired.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:get", "Ada").await?;
     /// let profile = profiles.get("user:get").await?;
@@ -30,10 +27,7 @@ impl Bucket {
     /// [`Bucket::get`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, ReadOptions};
     /// use std::time::Duration;
@@ -64,10 +58,7 @@ impl Bucket {
     /// Returns whether a key has an unexpired value, without transferring the value.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:exists", "Ada").await?;
     /// assert!(profiles.exists("user:exists").await?);
@@ -84,10 +75,7 @@ impl Bucket {
     /// [`Bucket::exists`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, ReadOptions};
     ///
@@ -107,10 +95,7 @@ impl Bucket {
     /// sibling, and replaces only the values that [`WriteOptions::context`] covers.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// let written = profiles.put("user:put", "Ada").await?;
     /// println!("stored as {}", written.version);
@@ -129,16 +114,13 @@ impl Bucket {
     /// [`Bucket::put`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let sessions = client.bucket("default");
     /// use annulet::{Ttl, WriteOptions};
     /// use std::time::Duration;
     ///
     /// let for_an_hour = WriteOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(3_600)),
+    ///     ttl: Ttl::After(Duration::from_hours(1)),
     ///     ..WriteOptions::default()
     /// };
     /// sessions.put_with("session:put_with", "user:1", &for_an_hour).await?;
@@ -162,10 +144,7 @@ impl Bucket {
     /// Deletes a key. Deleting an absent key is not an error.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:delete", "Ada").await?;
     /// profiles.delete("user:delete").await?;
@@ -182,10 +161,7 @@ impl Bucket {
     /// [`Bucket::delete`] with options. The TTL is ignored.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, WriteOptions};
     ///
@@ -209,10 +185,7 @@ impl Bucket {
     /// The bucket's name.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// assert_eq!(client.bucket("default").name(), "default");
     /// # Ok(()) }
     /// ```

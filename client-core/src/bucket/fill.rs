@@ -53,10 +53,7 @@ impl Bucket {
     /// computed and returned. The entry's version is empty if it was not stored.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let pages = client.bucket("default");
     /// let render = async || annulet::Result::Ok("<h1>Home</h1>");
     /// let page = pages.get_or_compute("page:home", render).await?;
@@ -83,16 +80,13 @@ impl Bucket {
     /// [`Bucket::get_or_compute`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let pages = client.bucket("default");
     /// use annulet::{FillOptions, Ttl};
     /// use std::time::Duration;
     ///
     /// let options = FillOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(300)),
+    ///     ttl: Ttl::After(Duration::from_mins(5)),
     ///     locks: Some("strong".into()),
     ///     ..FillOptions::default()
     /// };

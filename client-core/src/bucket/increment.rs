@@ -14,11 +14,12 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::session::Known;
+use annulet_protocol::sync::Mutex;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -40,10 +41,7 @@ impl Bucket {
     /// [`Bucket::put`] sets it. A key without a value counts as 0. The key keeps its expiry time.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let counters = client.bucket("strong");
     /// # counters.delete("visits").await?;
     /// assert_eq!(counters.increment("visits", 1).await?, 1);
@@ -63,16 +61,13 @@ impl Bucket {
     /// [`Bucket::increment`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let limits = client.bucket("strong");
     /// use annulet::{IncrementOptions, Ttl};
     /// use std::time::Duration;
     ///
     /// let per_minute = IncrementOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(60)),
+    ///     ttl: Ttl::After(Duration::from_mins(1)),
     ///     ..IncrementOptions::default()
     /// };
     /// if limits.increment_with("requests:ada", 1, &per_minute).await? > 100 {
@@ -95,10 +90,7 @@ impl Bucket {
     /// [`Bucket::increment_with`], which also returns when the counter expires.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let limits = client.bucket("strong");
     /// let count = limits.increment_detailed("requests:grace", 1, &Default::default()).await?;
     /// println!("{} requests until {:?}", count.value, count.expires_at_ms);
@@ -173,9 +165,8 @@ struct Member {
 }
 
 impl IncrementQueues {
-    /// Every update is complete when the lock is released, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, HashMap<QueueId, VecDeque<Member>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -12,10 +12,7 @@ impl Bucket {
     /// Stores a value as JSON. [`Entry::json`] reads it back.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("default");
     /// carts.put_json("cart:json", &["apples", "pears"]).await?;
     /// # Ok(()) }
@@ -36,14 +33,11 @@ impl Bucket {
     /// [`Bucket::put_json`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("default");
     /// use annulet::{Ttl, WriteOptions};
     ///
-    /// let ttl = Ttl::After(std::time::Duration::from_secs(3_600));
+    /// let ttl = Ttl::After(std::time::Duration::from_hours(1));
     /// let options = WriteOptions { ttl, ..WriteOptions::default() };
     /// carts.put_json_with("cart:json_with", &["apples"], &options).await?;
     /// # Ok(()) }
@@ -65,10 +59,7 @@ impl Entry {
     /// The value, parsed as JSON.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("default");
     /// carts.put_json("cart:entry", &["apples"]).await?;
     /// if let Some(entry) = carts.get("cart:entry").await? {
@@ -88,10 +79,7 @@ impl ScanEntry {
     /// The value, parsed as JSON.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let ages = client.bucket("plain");
     /// ages.put_json("json:1", &36).await?;
     /// let options = annulet::ScanOptions { prefix: "json:".into(), ..Default::default() };

@@ -43,10 +43,7 @@ impl Bucket {
     /// If the call fails or is cancelled, the client frees any lock that the call may have taken.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// use std::time::Duration;
     ///
@@ -66,10 +63,7 @@ impl Bucket {
     /// [`Bucket::lock`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// use annulet::{ErrorKind, LockOptions};
     /// use std::time::Duration;
@@ -126,10 +120,7 @@ impl Lock {
     /// The fencing token. Every later holder of this lock gets a higher one.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// let ttl = std::time::Duration::from_secs(10);
     /// let first = locks.lock("job:token", ttl).await?;
@@ -146,10 +137,7 @@ impl Lock {
     /// Whether the lock is neither released nor known to be lost. It contacts no server.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// let lock = locks.lock("job:held", std::time::Duration::from_secs(10)).await?;
     /// assert!(lock.is_held());
@@ -165,10 +153,7 @@ impl Lock {
     /// It can be called again, and succeeds only once the lock has been released.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// let lock = locks.lock("job:release", std::time::Duration::from_secs(10)).await?;
     /// lock.release().await?;

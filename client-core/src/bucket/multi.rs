@@ -13,10 +13,7 @@ impl Bucket {
     /// It copies the keys and calls [`Bucket::multi_get`], whose limits and timeouts apply.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:get_many", "Ada").await?;
     /// let found = profiles.get_many(["user:get_many", "user:absent"]).await;
@@ -34,10 +31,7 @@ impl Bucket {
     /// [`Bucket::get_many`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, ReadOptions};
     ///
@@ -60,10 +54,7 @@ impl Bucket {
     /// [`Bucket::multi_put`], whose order and timeouts apply.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// let entries = [("user:put_many:1", "Ada"), ("user:put_many:2", "Grace")];
     /// for written in profiles.put_many(entries).await {
@@ -82,10 +73,7 @@ impl Bucket {
     /// [`Bucket::put_many`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Ttl, WriteOptions};
     ///
@@ -110,10 +98,7 @@ impl Bucket {
     /// apply.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// let deleted = profiles.delete_many(["user:delete_many:1", "user:delete_many:2"]).await;
     /// assert!(deleted.iter().all(Result::is_ok));
@@ -130,10 +115,7 @@ impl Bucket {
     /// [`Bucket::delete_many`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, WriteOptions};
     ///
@@ -160,10 +142,7 @@ impl Bucket {
     /// start.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// profiles.put("user:multi_get", "Ada").await?;
     /// let keys = ["user:multi_get", "user:absent"];
@@ -186,10 +165,7 @@ impl Bucket {
     /// [`Bucket::multi_get`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, ReadOptions};
     ///
@@ -223,10 +199,7 @@ impl Bucket {
     /// effect in list order. Timeouts are as in [`Bucket::multi_get`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// let entries = [("user:multi_put:1", "Ada"), ("user:multi_put:2", "Grace")];
     /// let entries = entries.map(|(key, name)| (key.into(), name.into()));
@@ -246,16 +219,13 @@ impl Bucket {
     /// [`Bucket::multi_put`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Ttl, WriteOptions};
     /// use std::time::Duration;
     ///
     /// let for_a_day = WriteOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(86_400)),
+    ///     ttl: Ttl::After(Duration::from_hours(24)),
     ///     ..WriteOptions::default()
     /// };
     /// let entries = [("user:multi_put_with".into(), "Ada".into())];
@@ -278,10 +248,7 @@ impl Bucket {
     /// are as in [`Bucket::multi_get`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// let keys = ["user:multi_delete:1", "user:multi_delete:2"].map(Into::into);
     /// let failed = profiles.multi_delete(keys).await.into_iter().filter(Result::is_err).count();
@@ -299,10 +266,7 @@ impl Bucket {
     /// [`Bucket::multi_delete`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("default");
     /// use annulet::{Level, WriteOptions};
     ///

@@ -17,11 +17,12 @@ use crate::watch::{Changed, Subscription};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::BUDGET_MS_MAX;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use own_writes::OwnWrites;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use store::{Found, SharedRead, Store};
 
@@ -49,10 +50,7 @@ impl Bucket {
     /// bucket of a [`Session`](crate::Session) returns a handle without a cache.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// use std::time::Duration;
     ///
     /// let pages = client.bucket("default").cached(Duration::from_secs(2), 64 << 20)?;

@@ -19,10 +19,7 @@ impl Bucket {
     /// one gets `true`.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let tokens = client.bucket("strong");
     /// tokens.put("reset:4711", "user:1").await?;
     /// assert!(tokens.remove("reset:4711").await?);
@@ -39,10 +36,7 @@ impl Bucket {
     /// [`Bucket::remove`] with a timeout.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let tokens = client.bucket("strong");
     /// use annulet::WriteOptions;
     /// use std::time::Duration;
@@ -102,10 +96,7 @@ impl Bucket {
     /// prefix must contain the separator. Otherwise the servers read all keys of the bucket.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let cache = client.bucket("plain");
     /// cache.put("user:7:name", "Ada").await?;
     /// cache.put("user:7:mail", "ada@example.org").await?;
@@ -125,10 +116,7 @@ impl Bucket {
     /// [`Bucket::delete_prefix`] with a level, or a timeout for each page.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let cache = client.bucket("plain");
     /// use annulet::{Level, WriteOptions};
     ///
@@ -152,10 +140,7 @@ impl Bucket {
     /// every group whose name starts with it, and the servers read all keys of the bucket.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
     /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
     /// # client.create_bucket_with("devices", &spec).await?;
@@ -182,10 +167,7 @@ impl Bucket {
     /// [`Bucket::delete_prefix`], **this is not atomic.**
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
     /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
     /// # client.create_bucket_with("devices", &spec).await?;
@@ -207,10 +189,7 @@ impl Bucket {
     /// [`Bucket::delete_group`] with a level, or a timeout for each page.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let mut spec = annulet::admin::BucketSpec::new(annulet::Mode::Lww);
     /// # (spec.group_by, spec.if_absent) = (Some('/'), true);
     /// # client.create_bucket_with("devices", &spec).await?;
@@ -237,10 +216,7 @@ impl Bucket {
     /// role `client` is enough. Like [`Bucket::delete_prefix`], **this is not atomic.**
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let cache = client.bucket("latest");
     /// cache.put("page:home", "<h1>Home</h1>").await?;
     /// assert!(cache.clear().await? > 0);
@@ -256,10 +232,7 @@ impl Bucket {
     /// [`Bucket::clear`] with a level, or a timeout for each page.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let cache = client.bucket("register");
     /// use annulet::WriteOptions;
     /// use std::time::Duration;

@@ -21,6 +21,7 @@ use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::time::client::Confidence;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -30,7 +31,7 @@ use futures_util::{FutureExt, future};
 use std::collections::HashMap;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// A kind of request, with the options that all requests of one submission share.
@@ -307,9 +308,8 @@ fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
     batches
 }
 
-/// A panic in a sink leaves its other results intact, so a poisoned lock is still usable.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Most bytes of values in a batch. An automatic batch always fits.

@@ -29,10 +29,7 @@ impl Bucket {
     /// Iterates over the bucket's entries, a page at a time.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let profiles = client.bucket("plain");
     /// profiles.put("user:scan", "Ada").await?;
     /// let mut scan = profiles.scan(annulet::ScanOptions::default())?;

@@ -27,10 +27,7 @@ impl Bucket {
     /// entry's context.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// # carts.delete("user:get_merged").await?;
     /// use annulet::{ReadOptions, WriteOptions};
@@ -69,10 +66,7 @@ impl Bucket {
     /// [`Merging::finish`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// # carts.delete("user:begin_merge").await?;
     /// use annulet::ReadOptions;
@@ -198,10 +192,7 @@ impl Bucket {
 /// A read from a `siblings` bucket, which the application has yet to merge.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let carts = client.bucket("carts");
 /// # carts.delete("user:merging").await?;
 /// use annulet::ReadOptions;
@@ -224,10 +215,7 @@ impl Merging {
     /// two, or the bucket's built-in merge has combined them.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// # carts.delete("user:unmerged").await?;
     /// use annulet::ReadOptions;
@@ -246,10 +234,7 @@ impl Merging {
     /// siblings stay unmerged, the value is the one written last.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let carts = client.bucket("carts");
     /// # carts.delete("user:finish").await?;
     /// use annulet::ReadOptions;

@@ -22,10 +22,7 @@ impl Bucket {
     /// a strong bucket. Without a TTL of the call or of the bucket, the key keeps its expiry time.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("strong");
     /// use annulet::ErrorKind;
     ///
@@ -55,10 +52,7 @@ impl Bucket {
     /// [`Bucket::put_if_version`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// use annulet::{Ttl, WriteOptions};
     /// use std::time::Duration;
@@ -66,7 +60,7 @@ impl Bucket {
     /// let lock = locks.put("job:put_if", "worker-3").await?;
     /// // Renews the lock only if this worker still holds it.
     /// let for_a_minute = WriteOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(60)),
+    ///     ttl: Ttl::After(Duration::from_mins(1)),
     ///     ..WriteOptions::default()
     /// };
     /// locks.put_if_version_with("job:put_if", "worker-3", &lock.version, &for_a_minute).await?;
@@ -89,10 +83,7 @@ impl Bucket {
     /// Stores a value only if the key has none. Requires a strong bucket.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let names = client.bucket("strong");
     /// # names.delete("name:ada").await?;
     /// use annulet::ErrorKind;
@@ -117,10 +108,7 @@ impl Bucket {
     /// [`Bucket::put_if_absent`] with options.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// # locks.delete("job:if_absent").await?;
     /// use annulet::{Ttl, WriteOptions};
@@ -151,10 +139,7 @@ impl Bucket {
     /// Deletes a key only if its current value has this version. Requires a strong bucket.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// let lock = locks.put("job:delete_if", "worker-3").await?;
     /// // Releases the lock only if this worker still holds it.
@@ -173,10 +158,7 @@ impl Bucket {
     /// [`Bucket::delete_if_version`] with options. The TTL is ignored.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let locks = client.bucket("strong");
     /// use annulet::WriteOptions;
     /// use std::time::Duration;

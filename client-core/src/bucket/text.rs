@@ -8,10 +8,7 @@ impl Entry {
     /// The value as text.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let names = client.bucket("default");
     /// names.put("name:text", "Ada").await?;
     /// if let Some(entry) = names.get("name:text").await? {
@@ -36,10 +33,7 @@ impl ScanEntry {
     /// The value as text.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let names = client.bucket("plain");
     /// names.put("text:1", "Ada").await?;
     /// let options = annulet::ScanOptions { prefix: "text:".into(), ..Default::default() };

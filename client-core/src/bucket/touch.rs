@@ -19,16 +19,13 @@ impl Bucket {
     /// absent. Renewing a login this way never restores an older value or overwrites a newer one.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let sessions = client.bucket("default");
     /// use annulet::Ttl;
     /// use std::time::Duration;
     ///
     /// sessions.put("session:touch", "user:1").await?;
-    /// let half_an_hour = Ttl::After(Duration::from_secs(1_800));
+    /// let half_an_hour = Ttl::After(Duration::from_mins(30));
     /// assert!(sessions.touch("session:touch", half_an_hour).await?.is_some());
     /// // This session has expired, or never existed.
     /// assert_eq!(sessions.touch("session:nobody", half_an_hour).await?, None);
@@ -51,17 +48,14 @@ impl Bucket {
     /// left unchanged.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let sessions = client.bucket("default");
     /// use annulet::{Level, Ttl, WriteOptions};
     /// use std::time::Duration;
     ///
     /// let written = sessions.put("session:touch_with", "user:1").await?;
     /// let options = WriteOptions {
-    ///     ttl: Ttl::After(Duration::from_secs(1_800)),
+    ///     ttl: Ttl::After(Duration::from_mins(30)),
     ///     level: Some(Level::All),
     ///     ..WriteOptions::default()
     /// };

@@ -22,10 +22,7 @@ impl Bucket {
     /// [`Ttl::Never`] to make it permanent.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let counters = client.bucket("strong");
     /// # counters.delete("visits:update").await?;
     /// let visit = |value: Option<&bytes::Bytes>| {
@@ -53,10 +50,7 @@ impl Bucket {
     /// [`Bucket::update`] with options. The timeout covers all attempts together.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let queues = client.bucket("strong");
     /// # queues.delete("queue:update").await?;
     /// use annulet::WriteOptions;
@@ -97,10 +91,7 @@ impl Bucket {
     /// Starts a [`Bucket::update`] that the caller drives step by step, without a closure.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("strong");
     /// use annulet::{Committed, WriteOptions};
     ///
@@ -145,10 +136,7 @@ impl Bucket {
 /// result is [`Committed::Done`].
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let stock = client.bucket("strong");
 /// use annulet::{Committed, WriteOptions};
 ///
@@ -184,10 +172,7 @@ pub struct Update {
 /// The result of [`Update::commit`].
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// # let flags = client.bucket("strong");
 /// use annulet::{Committed, WriteOptions};
 ///
@@ -213,10 +198,7 @@ impl Update {
     /// Reads the current value; `None` if the key is absent.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("strong");
     /// use annulet::WriteOptions;
     ///
@@ -262,10 +244,7 @@ impl Update {
     /// [`Update::value`].
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("strong");
     /// use annulet::{Committed, WriteOptions};
     ///

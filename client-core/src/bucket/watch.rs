@@ -24,10 +24,7 @@ impl Bucket {
     /// rebalancing and outages, and [`Watch::next`] reports all errors.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("default");
     /// use annulet::WatchEvent;
     ///
@@ -50,10 +47,7 @@ impl Bucket {
     /// region, so it continues while that is cut off. A write appears once it has arrived there.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// # let flags = client.bucket("default");
     /// use annulet::{Level, WatchEvent, WatchOptions};
     ///

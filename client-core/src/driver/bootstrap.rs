@@ -8,9 +8,10 @@ use annulet_coordinator::policy::breaker::Endpoint;
 use annulet_coordinator::{Error, ErrorKind, Reason, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Table;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// Longest time that connecting waits for files, and that one attempt waits for silent nodes.
@@ -66,9 +67,8 @@ impl Bootstrap {
         self.addresses.iter().take(views::ASKED_MAX)
     }
 
-    /// The value is replaced whole, so a poisoned lock is still usable.
     fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failure.lock()
     }
 }
 
@@ -98,7 +98,7 @@ impl Shared {
     pub(crate) async fn connect_once(self: &Arc<Self>) -> Result<()> {
         let addresses = self.bootstrap.addresses.iter();
         let servers = addresses.map(|address| (address.clone(), None)).collect();
-        let cached = self.bootstrap.cached.lock().ok().and_then(|mut v| v.take());
+        let cached = self.bootstrap.cached.lock().take();
         let known = cached.map_or(Known::Nothing, |view| Known::Cached(Arc::new(view)));
         let next_after = if self.bootstrap.is_racing {
             RACE_NEXT_AFTER

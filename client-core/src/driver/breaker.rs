@@ -8,10 +8,11 @@ use crate::net::transport::Transport;
 use annulet_coordinator::policy::breaker::{Breaker, Endpoint, Probe};
 use annulet_coordinator::{ErrorKind, SendFailure};
 use annulet_protocol::route;
+use annulet_protocol::sync::Mutex;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::StatusCode;
 use std::future::ready;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -26,7 +27,7 @@ impl Shared {
     /// The breaker, if any handle has enabled it. Take no other lock while holding it.
     pub(crate) fn breaker(&self) -> Option<MutexGuard<'_, Breaker>> {
         let breaker = self.breaker.get()?;
-        Some(breaker.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(breaker.lock())
     }
 
     /// Makes an endpoint a suspect until it responds.

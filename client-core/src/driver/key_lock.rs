@@ -12,10 +12,11 @@ pub(crate) mod leases;
 
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyId;
+use annulet_protocol::sync::Mutex;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -102,9 +103,8 @@ impl KeyLocks {
         }
     }
 
-    /// A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
     fn queues(&self) -> MutexGuard<'_, HashMap<KeyId, QueueEntry>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 }
 
@@ -158,7 +158,7 @@ impl KeyLock {
 impl Lent {
     /// Takes the lock back, unless the loan has expired.
     pub(crate) fn take(&self) -> Option<KeyLock> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 
@@ -203,15 +203,15 @@ mod tests {
             let order = Arc::clone(&order);
             tasks.spawn(async move {
                 let turn = turns.next(KEY).await;
-                order.lock().unwrap().push(number);
+                order.lock().push(number);
                 tokio::task::yield_now().await;
-                order.lock().unwrap().push(number);
+                order.lock().push(number);
                 drop(turn);
             });
         }
         tasks.join_all().await;
         let expected: Vec<_> = (0..32).flat_map(|number| [number; 2]).collect();
-        assert_eq!(*order.lock().unwrap(), expected);
+        assert_eq!(*order.lock(), expected);
         assert!(turns.queues().is_empty());
     }
 
@@ -285,7 +285,7 @@ mod tests {
         let lent = turns.next(KEY).await.lend(&Handle::current());
         let back = lent.take().expect("the loan expired too early");
         let lent = back.lend(&Handle::current());
-        let is_over = || lent.0.lock().unwrap().is_none();
+        let is_over = || lent.0.lock().is_none();
         while !is_over() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -3,7 +3,8 @@
 use crate::system::Clock;
 use annulet_coordinator::policy::pacing::{Grant, Load, Window};
 use annulet_coordinator::{Error, ErrorKind, Result};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use annulet_protocol::sync::Mutex;
+use std::sync::{Arc, MutexGuard};
 use tokio::sync::oneshot;
 
 /// The window of one class of calls.
@@ -30,7 +31,7 @@ impl Pacer {
 
     /// A permit, if there is room now.
     pub(crate) fn try_acquire(self: &Arc<Self>, load: Load) -> Option<Permit> {
-        let grant = self.window().try_start(load, self.clock.mono_ms())?;
+        let grant = self.window.lock().try_start(load, self.clock.mono_ms())?;
         Some(self.permit(grant))
     }
 
@@ -46,11 +47,11 @@ impl Pacer {
     ) -> Result<Permit> {
         let since_ms = self.clock.mono_ms();
         let (sender, mut granted) = oneshot::channel();
-        if !self.window().enqueue(load, sender, since_ms) {
+        if !self.window.lock().enqueue(load, sender, since_ms) {
             return Err(overloaded());
         }
         // The last call in flight may have ended meanwhile.
-        self.start_waiting(self.window());
+        self.start_waiting(self.window.lock());
         loop {
             let now_ms = self.clock.mono_ms();
             let stalled_ms = self.stalled_ms(since_ms, is_bounded);
@@ -73,26 +74,28 @@ impl Pacer {
     /// When a waiting call gives up. `is_bounded`: after one timeout without progress.
     pub(crate) fn stalled_ms(&self, since_ms: u64, is_bounded: bool) -> u64 {
         if is_bounded {
-            self.window().timed_out_ms(since_ms)
+            self.window.lock().timed_out_ms(since_ms)
         } else {
-            self.window().stalled_ms(since_ms)
+            self.window.lock().stalled_ms(since_ms)
         }
     }
 
     /// See [`Window::bulk_bytes`].
     pub(crate) fn bulk_bytes(&self) -> u64 {
-        self.window().bulk_bytes()
+        self.window.lock().bulk_bytes()
     }
 
     /// See [`Window::record_long_reply`].
     pub(crate) fn record_long_reply(&self, bytes: usize) {
-        self.window()
+        self.window
+            .lock()
             .record_long_reply(bytes as u64, self.clock.mono_ms());
     }
 
     /// See [`Window::was_congested`].
     pub(crate) fn was_congested(&self, bulk_bytes: u64) -> bool {
-        self.window()
+        self.window
+            .lock()
             .was_congested(bulk_bytes, self.clock.mono_ms())
     }
 
@@ -117,11 +120,6 @@ impl Pacer {
             answered: None,
         }
     }
-
-    /// No method leaves the window inconsistent, so a poisoned lock is still usable.
-    fn window(&self) -> MutexGuard<'_, Window<oneshot::Sender<Permit>>> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Permit {
@@ -133,7 +131,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut window = self.pacer.window();
+        let mut window = self.pacer.window.lock();
         if let Some(read_bytes) = self.answered {
             window.record_answer(&self.grant, read_bytes, self.pacer.clock.mono_ms());
         }

@@ -9,10 +9,11 @@ use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Response};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use futures_util::{FutureExt, Stream, StreamExt};
 use std::future::{pending, ready};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
@@ -44,9 +45,8 @@ where
     C: Coordinator + Send + 'static,
     C::Done: Send,
 {
-    /// A coordinator that panicked is not called again, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, State<C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Turns the coordinator's effects into actions, and schedules its next wake-up.
@@ -544,7 +544,7 @@ mod tests {
         let silent = Silent::new().await;
         let bucket = silent.bucket();
         let patient = ReadOptions {
-            timeout: Some(Duration::from_secs(60)),
+            timeout: Some(Duration::from_mins(1)),
             ..ReadOptions::default()
         };
         let got = bucket.get_with("k", &patient);

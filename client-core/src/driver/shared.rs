@@ -29,13 +29,14 @@ use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
 use annulet_coordinator::policy::view_checks::ViewChecks;
 use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use smallvec::SmallVec;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -44,7 +45,7 @@ const SWEEP: Duration = Duration::from_millis(HEARTBEAT_MS);
 /// How often the credential files are reloaded.
 const RELOAD_AGAIN: Duration = Duration::from_secs(5);
 /// How often the view cache is rewritten, if the view has changed.
-const SAVE_AGAIN: Duration = Duration::from_secs(60);
+const SAVE_AGAIN: Duration = Duration::from_mins(1);
 /// The minimum interval between view refreshes that unanswered requests trigger.
 const SILENCE_REFRESH_MS: u64 = 1_000;
 
@@ -258,9 +259,8 @@ impl Shared {
         self.check_open().err().unwrap_or_else(fault)
     }
 
-    /// The list is replaced whole, so a poisoned lock is still usable.
     fn ahead(&self) -> MutexGuard<'_, Vec<String>> {
-        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ahead.lock()
     }
 
     /// Delivers a timer event to an operation.
@@ -395,9 +395,8 @@ impl Shared {
         }
     }
 
-    /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
     fn later(&self) -> MutexGuard<'_, Wakeups> {
-        self.later.lock().unwrap_or_else(PoisonError::into_inner)
+        self.later.lock()
     }
 }
 
@@ -438,9 +437,8 @@ impl Host for Shared {
         self.view.load_full()
     }
 
-    /// A coordinator never leaves the core inconsistent, so a poisoned lock is still usable.
     fn core(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 
     fn is_closed(&self) -> bool {

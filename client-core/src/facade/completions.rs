@@ -1,6 +1,7 @@
 //! A completion queue that passes results to a binding's thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use annulet_protocol::sync::Mutex;
+use std::sync::{Arc, MutexGuard};
 use tokio::runtime::Handle;
 
 /// Results for a consumer thread that must be woken to take them. Waking costs far more than the
@@ -30,19 +31,19 @@ impl<R: Default> Completions<R> {
 
     /// Adds results with `add`, and wakes the consumer.
     pub fn add(&self, add: impl FnOnce(&mut R)) {
-        let mut ready = self.lock();
+        let mut ready = self.ready.lock();
         add(&mut ready.results);
         self.wake_for(ready);
     }
 
     /// Adds results with `add`, without waking the consumer.
     pub fn put<T>(&self, add: impl FnOnce(&mut R) -> T) -> T {
-        add(&mut self.lock().results)
+        add(&mut self.ready.lock().results)
     }
 
     /// Wakes the consumer, unless a wake-up is already pending.
     pub fn wake(&self) {
-        self.wake_for(self.lock());
+        self.wake_for(self.ready.lock());
     }
 
     fn wake_for(&self, mut ready: MutexGuard<'_, Ready<R>>) {
@@ -64,14 +65,9 @@ impl<R: Default> Completions<R> {
     /// Takes all results, and replaces the container with `emptied`. The next result wakes the
     /// consumer again.
     pub fn take(&self, emptied: R) -> R {
-        let mut ready = self.lock();
+        let mut ready = self.ready.lock();
         ready.is_woken = false;
         std::mem::replace(&mut ready.results, emptied)
-    }
-
-    /// The results are never left inconsistent, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, Ready<R>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

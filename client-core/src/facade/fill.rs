@@ -6,8 +6,9 @@ use crate::bucket::fill::{self, FillOptions, Lookup};
 use crate::bucket::route::lock;
 use crate::options::Entry;
 use annulet_coordinator::{Error, Result};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Call [`Fill::hit`], then [`Fill::value`], and if neither has an entry, compute the value and
 /// call [`Fill::commit`]. In every case, end with [`Fill::leave`].

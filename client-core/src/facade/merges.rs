@@ -5,8 +5,8 @@ use super::process::process;
 use crate::system;
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::siblings::merges::{Counter, Set, Writers};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
-use std::sync::{Mutex, PoisonError};
 
 /// This process's counter writers, with its process number so that a forked child gets its own.
 /// Python holds one lock for both counting and forking, so no child finds this mutex locked.
@@ -29,7 +29,7 @@ pub fn counter_total(value: Option<&[u8]>) -> Result<i64> {
 pub fn counter_add(value: Option<&[u8]>, amount: i64) -> Result<Bytes> {
     let mut counter = counter(value)?;
     let process = process();
-    let mut ours = WRITERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ours = WRITERS.lock();
     let (_, writers) = match ours.take().filter(|(owner, _)| *owner == process) {
         Some(known) => ours.insert(known),
         None => ours.insert((process, Writers::new(system::incarnation()?))),

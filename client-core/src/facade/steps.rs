@@ -7,10 +7,11 @@ pub use crate::bucket::Committed;
 use crate::options::Entry;
 use crate::scan::{self, ScanPage};
 use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::sync::Mutex as Lock;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
-use std::sync::{Arc, Mutex as Lock, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// A scan, see [`crate::Scan`]. Concurrent calls wait for the same page.
@@ -107,7 +108,7 @@ impl Scan {
     /// The shared fetch of the next page, and whether this call started it. Any waiter can drive
     /// it, because the first may be suspended until a later one finishes, as in a signal handler.
     fn coming(&self, seen: u64) -> (Shared<Coming>, bool) {
-        let mut coming = self.coming.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut coming = self.coming.lock();
         let known = coming.as_ref().and_then(WeakShared::upgrade);
         if let Some(page) = known.filter(|page| page.peek().is_none()) {
             return (page, false);
@@ -185,7 +186,7 @@ impl Merging {
 
     /// See [`crate::Merging::unmerged`]; `None` as well once it is finished.
     pub fn unmerged(&self) -> Option<Vec<Bytes>> {
-        let merging = self.merging.lock().unwrap_or_else(PoisonError::into_inner);
+        let merging = self.merging.lock();
         merging.as_ref().and_then(bucket::Merging::unmerged)
     }
 
@@ -195,7 +196,7 @@ impl Merging {
     /// `InvalidInput` if it was already finished. Also if there are unmerged siblings and `merged`
     /// is `None`, because one sibling would then replace all.
     pub fn finish(&self, merged: Option<Bytes>) -> Result<Option<Entry>> {
-        let mut merging = self.merging.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut merging = self.merging.lock();
         let stands = merging
             .as_ref()
             .is_some_and(|found| found.unmerged().is_some());

@@ -25,11 +25,12 @@ use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
 use annulet_protocol::route::{Endpoint, Message as _};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::watch::{ChangePoll, Notices};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// Most messages in one request.
@@ -208,9 +209,8 @@ impl NodeChannel {
         self.under_way.cancel(target, attempt);
     }
 
-    /// No worker leaves the queue inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Sends batches until the queue is empty.

@@ -6,13 +6,14 @@ use super::tls::Credentials;
 use super::transport::{Opened, Transport};
 use annulet_coordinator::{Result, SendFailure};
 use annulet_net::{Resolver, WARMED_MAX};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The address map and the current TLS configuration of a client.
@@ -194,7 +195,7 @@ impl Dialer {
             Err(failure) => Err(failure),
         };
         let address = route.address;
-        let mut only_seed = self.only_seed();
+        let mut only_seed = self.only_seed.lock();
         let advertises = |only: &&OnlySeed| only.advertised.iter().any(|known| known == address);
         match (opened, only_seed.as_ref().filter(advertises)) {
             (Err(SendFailure::NotSent(why)), Some(only)) => {
@@ -233,12 +234,17 @@ impl Dialer {
              {first}: behind NAT, a tunnel or published container ports, set an address map \
              (`address_map` or ANNULET_ADDRESS_MAP), or correct the nodes' `advertise`"
         );
-        *self.only_seed() = Some(OnlySeed { advertised, advice });
+        *self.only_seed.lock() = Some(OnlySeed { advertised, advice });
     }
 
     /// The likely cause of a failed call, if a lookup is slow or only a seed has ever answered.
     pub(crate) fn advice(&self) -> Option<String> {
-        let only_seed = || self.only_seed().as_ref().map(|only| only.advice.clone());
+        let only_seed = || {
+            self.only_seed
+                .lock()
+                .as_ref()
+                .map(|only| only.advice.clone())
+        };
         self.resolver.awaited().or_else(only_seed)
     }
 
@@ -282,13 +288,6 @@ impl Dialer {
             tracing::info!("loaded renewed certificates");
         }
         Ok(())
-    }
-
-    /// The value is replaced whole, so a poisoned lock is still usable.
-    fn only_seed(&self) -> MutexGuard<'_, Option<OnlySeed>> {
-        self.only_seed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,6 +8,7 @@ mod calls;
 use super::connection::{Body, SILENT_MAX, describe, unpack};
 use annulet_coordinator::SendFailure;
 use annulet_protocol::frame::{Kind, PATH, PROTOCOL};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use calls::{Calls, Progress};
 use http::header::{CONNECTION, HOST, UPGRADE};
@@ -17,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncWrite};
@@ -215,9 +216,9 @@ impl<S> Drop for Driver<S> {
     }
 }
 
-/// Locks the calls. No method leaves them inconsistent, so a poisoned lock is still usable.
+/// Locks the calls.
 fn lock(calls: &Mutex<Calls>) -> MutexGuard<'_, Calls> {
-    calls.lock().unwrap_or_else(PoisonError::into_inner)
+    calls.lock()
 }
 
 const CLOSED: &str = "the connection is closed";

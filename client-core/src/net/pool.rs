@@ -9,9 +9,10 @@ use annulet_coordinator::client::Now;
 use annulet_coordinator::policy::admission::Class;
 use annulet_coordinator::policy::reconnect::Reconnects;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// When the pool is full and all connections are busy, a new one polls for an idle one at this
@@ -133,7 +134,7 @@ impl Pool {
     /// Resets all links if the process has been frozen since the last call of this.
     pub(crate) fn reset_if_thawed(&self, now: Now) {
         // The lock keeps other requests back until their links are reset.
-        let mut reconnects = self.reconnects();
+        let mut reconnects = self.reconnects.lock();
         if reconnects.handle_heartbeat(now) {
             self.links().iter().for_each(|link| link.reset());
         }
@@ -144,18 +145,13 @@ impl Pool {
         let open = || self.links().into_iter().filter(|link| link.is_open());
         let silences = || open().filter_map(|link| link.silent_since_ms());
         if let Some(since_ms) = self
-            .reconnects()
+            .reconnects
+            .lock()
             .handle_failure(silences, timeout_ms, now_ms)
         {
             let silent = open().filter(|link| link.used_ms() <= since_ms);
             silent.for_each(|link| link.reset());
         }
-    }
-
-    fn reconnects(&self) -> MutexGuard<'_, Reconnects> {
-        self.reconnects
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a slot for a new connection, closing idle ones at the limit. If all are busy, it

@@ -3,7 +3,8 @@
 
 use super::target::{Sent, Target};
 use annulet_coordinator::Attempt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use annulet_protocol::sync::Mutex;
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// The cancellable requests in flight on one channel.
@@ -24,7 +25,7 @@ impl InFlightRequests {
         let awaited = sent
             .iter()
             .map(|sent| (address(&sent.target), sent.attempt));
-        self.lock().push(Entry {
+        self.0.lock().push(Entry {
             awaited: awaited.collect(),
             cancelled: Arc::clone(&cancelled),
         });
@@ -34,7 +35,7 @@ impl InFlightRequests {
     /// Marks the response to a message as no longer needed.
     pub(super) fn cancel(&self, target: &Arc<dyn Target>, attempt: Attempt) {
         let message = (address(target), attempt);
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let holds = |entry: &&mut Entry| entry.awaited.contains(&message);
         let Some(entry) = entries.iter_mut().find(holds) else {
             return;
@@ -47,13 +48,9 @@ impl InFlightRequests {
 
     /// Removes a finished request.
     pub(super) fn over(&self, cancelled: &Arc<Notify>) {
-        self.lock()
+        self.0
+            .lock()
             .retain(|entry| !Arc::ptr_eq(&entry.cancelled, cancelled));
-    }
-
-    /// No method leaves the list inconsistent, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

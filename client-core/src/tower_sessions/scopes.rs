@@ -1,8 +1,9 @@
 //! Warns if two stores of a process share their sessions. A refusal would break application
 //! factories.
 
+use annulet_protocol::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// By bucket and cookie name.
 static SCOPES: Mutex<BTreeMap<(String, String), Shared>> = Mutex::new(BTreeMap::new());
@@ -21,7 +22,7 @@ struct Shared {
 
 impl Scope {
     pub(super) fn enter(bucket: &str, cookie_name: &str) -> Self {
-        let mut scopes = SCOPES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut scopes = SCOPES.lock();
         let shared = scopes.entry((bucket.into(), cookie_name.into()));
         let shared = shared.or_default();
         if Arc::strong_count(&shared.holders) > 1 && !shared.has_warned {
@@ -44,7 +45,7 @@ mod tests {
 
     #[test]
     fn only_two_live_stores_of_one_bucket_and_name_cause_a_warning() {
-        let has_warned = || SCOPES.lock().unwrap()[&("web".into(), "id".into())].has_warned;
+        let has_warned = || SCOPES.lock()[&("web".into(), "id".into())].has_warned;
         drop(Scope::enter("web", "id"));
         let _others = [("web", "id"), ("web", "admin"), ("other", "id")]
             .map(|(bucket, name)| Scope::enter(bucket, name));

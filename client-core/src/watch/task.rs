@@ -14,6 +14,7 @@ use annulet_coordinator::watch::{
 use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::watch::{ChangePoll, Notices};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -21,8 +22,8 @@ use futures_util::future::abortable;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// The running tasks of one client, by bucket name and by whether their level is local.

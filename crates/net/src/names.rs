@@ -195,7 +195,7 @@ const CURRENT: Duration = Duration::from_millis(100);
 /// If addresses this young refuse a connection, the node is down and has not moved.
 const RECENT: Duration = Duration::from_secs(10);
 /// The shortest time between two warnings.
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_mins(1);
 /// The most lookups at a time, and the most names that are remembered.
 const RUNNING_MAX: usize = 1_024;
 const NAMES_MAX: usize = 1 << 17;

@@ -31,6 +31,7 @@
 //! - [`hints`], [`status`], [`workers`]: a node's reports on its hints, status and workers
 //! - [`findings`]: the problems that operators are shown, with their remedies
 //! - [`route`]: the HTTPS routes, with their roles and messages
+//! - [`sync`]: a mutex without poisoning
 //! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -76,6 +77,7 @@ pub mod siblings;
 pub mod size_limit;
 pub mod status;
 pub mod survey;
+pub mod sync;
 pub mod time;
 pub mod timestamp;
 pub mod top;

@@ -36,7 +36,7 @@ pub(crate) mod tests;
 pub use activity::{Activity, Kind};
 pub use plan::{Action, Lane, Notice, Outcome, Plan, Request};
 pub use runner::{Pace, Runner};
-pub use shared::{Locked, Shared};
+pub use shared::Shared;
 
 use crate::rebalance::throttle;
 use crate::repair::anti_entropy::{Local, Timing};

@@ -27,12 +27,13 @@ use crate::permits::Permits;
 use crate::reads::Reads;
 use annulet::{Bucket, BucketOptions, Client, Entry, Error, ErrorKind, Mode};
 use annulet_protocol::limits::KEY_BYTES_MAX;
+use annulet_protocol::sync::Mutex;
 use annulet_redis::cursor::grouped::Bookmarks;
 use annulet_redis::plan::{Consistency, Rules};
 use annulet_redis::{Command, Reason, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 /// The bucket behind a database number.

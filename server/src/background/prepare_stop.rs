@@ -7,13 +7,14 @@ use crate::peers;
 use crate::state::State;
 use annulet_protocol::message::StopIntent;
 use annulet_protocol::status::StopReply;
+use annulet_protocol::sync::Mutex;
 use annulet_ring::rebalance::safe_to_stop::{Reason, Turn, reasons_to_wait, to_ask};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// An intent ends this long after the last request, in case the node is not stopped after all.
 const WAITING_FOR: Duration = Duration::from_secs(10);
-const CLAIMED_FOR: Duration = Duration::from_secs(60);
+const CLAIMED_FOR: Duration = Duration::from_mins(1);
 
 /// This node's announced intent to stop, and when that ends.
 #[derive(Debug, Default)]
@@ -34,9 +35,7 @@ impl Intent {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(StopIntent, Instant)>> {
-        self.announced
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.announced.lock()
     }
 }
 

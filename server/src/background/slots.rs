@@ -2,10 +2,11 @@
 //! Heartbeats and metadata need no slot, so they never wait for background work.
 
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::sync::Mutex;
 use annulet_replica::workers::{Action, Lane};
 use std::collections::HashMap;
 use std::mem::{Discriminant, discriminant};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The slots of one queue.
@@ -34,7 +35,7 @@ impl Slots {
     }
 
     fn semaphore(&self, queue: Queue) -> Arc<Semaphore> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         queues
             .get(&queue)
             .and_then(Weak::upgrade)

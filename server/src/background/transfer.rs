@@ -6,10 +6,10 @@ use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_replica::transfer::{PIECE_BYTES, RateLimit};
 use annulet_replica::workers::Lane;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// A proxy acknowledges bytes before it has passed them on. It is given time for this many of a
@@ -85,8 +85,7 @@ impl WanLimit {
         while bytes > 0 {
             let piece = bytes.min(PIECE_BYTES);
             let wait_us = {
-                // It affects only the rate, so a poisoned lock is still usable.
-                let mut limit = limit.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut limit = limit.lock();
                 limit.admit(piece, clock::mono_ms() * 1_000)
             };
             if wait_us > 0 {

@@ -14,10 +14,11 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
+use annulet_protocol::sync::Mutex;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -196,7 +197,7 @@ impl Reader<'_> {
     fn with_core<T>(&self, step: impl FnOnce(&mut Core, Now) -> T) -> Result<T, Refusal> {
         let state = self.state;
         // A coordinator never leaves the core half written.
-        let mut slot = self.core.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.core.lock();
         let core = match &mut *slot {
             Some(core) => core,
             empty => {

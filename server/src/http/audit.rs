@@ -16,9 +16,10 @@ use crate::tls::role::Caller;
 use annulet_protocol::members::MemberRequest;
 use annulet_protocol::metadata::BucketRequest;
 use annulet_protocol::route::{Clearing, Endpoint};
+use annulet_protocol::sync::Mutex;
 use http::Request;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The rate limits of the log.
@@ -191,7 +192,7 @@ impl Limiter {
     /// Whether a line may be logged. If so, the number that were suppressed before it.
     fn admit(&self, kind: Kind, now_ms: u64) -> Option<u64> {
         let (burst, every_ms) = kind.limit();
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let allowance = &mut all[kind as usize];
         let paid_ms = allowance.paid_ms.max(now_ms) + every_ms;
         if paid_ms > now_ms + burst * every_ms {

@@ -6,8 +6,9 @@ use annulet_protocol::hash::KeyId;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::key_queue::{Queue, Queued};
 use annulet_protocol::message::Answer;
+use annulet_protocol::sync::Mutex;
 use annulet_replica::key_queue::{Answers, KeyQueues};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -41,9 +42,8 @@ impl Turns {
         }
     }
 
-    /// The queues are advisory, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, KeyQueues<Reply>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

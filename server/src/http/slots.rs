@@ -8,9 +8,10 @@
 
 use crate::clock;
 use crate::metrics::{ClosedLabels, Metrics};
+use annulet_protocol::sync::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
@@ -145,9 +146,8 @@ impl Slots {
         }
     }
 
-    /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Listed> {
-        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listed.lock()
     }
 }
 

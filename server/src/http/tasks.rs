@@ -5,12 +5,13 @@
 //! connection. A client that needs more than one core of a node opens another connection.
 
 use super::repoll::repolling;
+use annulet_protocol::sync::Mutex;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::rt::Executor;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -21,16 +22,13 @@ pub(super) struct Begun(Arc<Mutex<Vec<Task>>>);
 
 impl Begun {
     fn take(&self) -> Vec<Task> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Begun {
     fn execute(&self, task: F) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::pin(task));
+        self.0.lock().push(Box::pin(task));
     }
 }
 

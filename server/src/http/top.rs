@@ -9,11 +9,12 @@ use crate::{clock, random};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::Operation;
 use annulet_protocol::route::TopSample;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::top::TopKeys;
 use annulet_protocol::view::View;
 use annulet_replica::top::{Calls, Sample, add_groups};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
@@ -60,7 +61,7 @@ impl Sampler {
     }
 
     fn lock(&self) -> MutexGuard<'_, Sample> {
-        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sample.lock()
     }
 }
 

@@ -9,12 +9,13 @@ use crate::{clock, random};
 use annulet_protocol::auto_remove::{Hold, Removal};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::survey::NodeGroup;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_ring::metadata::{Rejection, propose_removals};
 use annulet_ring::rebalance::auto_remove::{AutoRemover, interval_ms};
 use annulet_ring::rebalance::controller::{EVERY_MS, leads};
 use annulet_ring::rebalance::projection::Disks;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 /// The unreachable nodes that the latest check left alone, sorted by id.
@@ -26,9 +27,8 @@ impl Holds {
         NodeGroup::all(self.lock().iter().copied())
     }
 
-    /// The list is replaced as a whole, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Vec<(NodeId, Hold)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,12 +7,13 @@ use crate::{peers, random};
 use annulet_protocol::features::MINIMUM;
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::Heartbeat;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
 use annulet_ring::metadata::features::Reports;
 use annulet_ring::rebalance::controller::leads;
 use arc_swap::ArcSwapOption;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -141,8 +142,7 @@ fn is_below_own(state: &State) -> bool {
 /// The reports, with this node's own.
 fn reports<'a>(state: &'a State, view: &View) -> MutexGuard<'a, Reports> {
     let Levels { own, reports, .. } = &state.metadata.levels;
-    // A panic elsewhere cannot leave a report half written.
-    let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reports = reports.lock();
     reports.record(view, state.node, *own);
     reports
 }

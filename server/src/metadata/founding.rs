@@ -14,11 +14,12 @@ use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::founding::{ADVICE, AWAITED};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::route::Endpoint;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_replica::storage::Batch;
 use futures_util::future::join_all;
 use rules::{Answer, Candidate, Decision, Founding, StartupReport};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -141,9 +142,8 @@ async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
     answer.unwrap_or_else(Answer::Unreachable)
 }
 
-/// Each value is replaced whole, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The time that a peer has to answer.

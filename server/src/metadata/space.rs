@@ -7,7 +7,7 @@ use crate::state::State;
 use annulet_protocol::findings::Problem;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::MetadataAnswer;
-use annulet_replica::workers::Locked;
+use annulet_protocol::sync::Mutex;
 use annulet_ring::rebalance::projection::{Disks, Projector};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use std::time::Duration;
 /// The nodes that the latest checks have found, for the summary.
 #[derive(Debug, Default)]
 pub(crate) struct Shortages {
-    without_room: Locked<BTreeSet<NodeId>>,
+    without_room: Mutex<BTreeSet<NodeId>>,
     /// Those that will have no room before the rebalance ends.
-    overfilled: Locked<BTreeSet<NodeId>>,
-    unrebuildable: Locked<BTreeSet<NodeId>>,
+    overfilled: Mutex<BTreeSet<NodeId>>,
+    unrebuildable: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Shortages {
@@ -33,7 +33,7 @@ impl Shortages {
 }
 
 /// Replaces a set of nodes, and returns those that are new in it.
-fn replace(set: &Locked<BTreeSet<NodeId>>, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn replace(set: &Mutex<BTreeSet<NodeId>>, nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut set = set.lock();
     let new = &nodes - &set;
     *set = nodes;

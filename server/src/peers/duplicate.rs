@@ -12,8 +12,9 @@ use crate::pipeline::Failed;
 use crate::state::State;
 use annulet_protocol::message::Heartbeat;
 use annulet_protocol::route::Message;
+use annulet_protocol::sync::Mutex;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// What this process knows about its node's address.
 #[derive(Debug, Default)]
@@ -43,7 +44,7 @@ impl OwnAddress {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.sought.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sought.lock()
     }
 }
 

@@ -10,10 +10,11 @@ use crate::state::State;
 use crate::storage::stray;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Heartbeat, StoreMark};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
 /// The store incarnations that this node has durably recorded.
@@ -49,9 +50,8 @@ impl KnownIncarnations {
         self.of(self.own).is_none_or(|mark| mark.age == 0)
     }
 
-    /// Updates are atomic, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, StoreIncarnations> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.marks.lock()
     }
 }
 

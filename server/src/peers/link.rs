@@ -10,6 +10,7 @@ use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::revocation::CertificateId;
 use annulet_protocol::route::{Endpoint, Message, Route};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use http::{Request, header};
@@ -17,8 +18,8 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -35,7 +36,7 @@ const BRIEF: PoolLimits = PoolLimits {
 const LASTING: PoolLimits = PoolLimits {
     count_max: 32,
     idle_max: Duration::from_secs(25),
-    age_max: Duration::from_secs(600),
+    age_max: Duration::from_mins(10),
 };
 
 /// How long a connection is kept for further requests.
@@ -188,7 +189,7 @@ impl Links {
     /// Closes the idle connections to an address.
     pub(crate) fn close(&self, address: &str) {
         for pool in [&self.brief, &self.lasting] {
-            pool.idle().retain(|link| link.address != address);
+            pool.idle.lock().retain(|link| link.address != address);
         }
     }
 
@@ -251,7 +252,7 @@ impl Pool {
     }
 
     fn take(&self, address: &str, tls: &Tls) -> Option<Link> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let now = clock::now();
         let credentials = tls.client();
         let is_within = |since, most| now.saturating_duration_since(since) < most;
@@ -271,17 +272,12 @@ impl Pool {
     }
 
     fn keep(&self, mut link: Link) {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         link.idle_since = clock::now();
         if idle.len() >= self.limits.count_max + self.extra.load(Ordering::Relaxed) {
             idle.remove(0);
         }
         idle.push(link);
-    }
-
-    /// Updates are atomic, so a poisoned lock is still usable.
-    fn idle(&self) -> MutexGuard<'_, Vec<Link>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -478,9 +474,9 @@ mod tests {
         ask().await;
         ask().await;
         let before = ask().await;
-        links.brief.idle()[0].opened -= BRIEF.age_max;
+        links.brief.idle.lock()[0].opened -= BRIEF.age_max;
         let when_old = ask().await;
-        links.brief.idle()[0].idle_since -= BRIEF.idle_max;
+        links.brief.idle.lock()[0].idle_since -= BRIEF.idle_max;
         [before, when_old, ask().await]
     }
 
@@ -513,10 +509,10 @@ mod tests {
         let most = usize::MAX;
         let (links, address, opened) = start(Peer { status, most }).await;
         call(&links, &address, Reuse::Lasting).await.unwrap();
-        links.lasting.idle()[0].idle_since -= Duration::from_secs(10);
+        links.lasting.idle.lock()[0].idle_since -= Duration::from_secs(10);
         call(&links, &address, Reuse::Lasting).await.unwrap();
         assert_eq!(opened.load(Ordering::Relaxed), 1);
-        let id = links.lasting.idle()[0].certificate.clone();
+        let id = links.lasting.idle.lock()[0].certificate.clone();
         let revoked = annulet_protocol::revocation::RevokedCertificate::new(id, "peer", u64::MAX);
         links.tls.set_revoked(&[revoked]);
         let why = call(&links, &address, Reuse::Lasting).await.unwrap_err();

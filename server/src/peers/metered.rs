@@ -1,9 +1,10 @@
 //! A connection that knows whether its bytes are moving.
 
 use crate::net;
+use annulet_protocol::sync::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -49,7 +50,7 @@ impl Meter {
     /// link takes much longer than the timeout to drain.
     fn moved(&self) -> Option<u64> {
         let counted = self.0.upgrade()?;
-        let Counted { stream, bytes } = &*lock(&counted);
+        let Counted { stream, bytes } = &*counted.lock();
         Some(bytes.wrapping_sub(net::unacknowledged(stream)))
     }
 }
@@ -60,7 +61,7 @@ impl AsyncRead for Metered {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut counted = lock(&self.0);
+        let mut counted = self.0.lock();
         let before = buffer.filled().len();
         ready!(Pin::new(&mut counted.stream).poll_read(context, buffer))?;
         counted.bytes += (buffer.filled().len() - before) as u64;
@@ -82,7 +83,7 @@ impl AsyncWrite for Metered {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut counted = lock(&self.0);
+        let mut counted = self.0.lock();
         let written = ready!(Pin::new(&mut counted.stream).poll_write_vectored(context, slices))?;
         counted.bytes += written as u64;
         Poll::Ready(Ok(written))
@@ -93,17 +94,12 @@ impl AsyncWrite for Metered {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_flush(context)
+        Pin::new(&mut self.0.lock().stream).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_shutdown(context)
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(context)
     }
-}
-
-/// A counter stays valid after a panic.
-fn lock(counted: &Mutex<Counted>) -> MutexGuard<'_, Counted> {
-    counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

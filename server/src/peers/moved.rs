@@ -9,9 +9,10 @@ use super::{HEARTBEAT_TIMEOUT, Peer, send_heartbeat};
 use crate::state::State;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::route::{Empty, Status};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -47,9 +48,8 @@ impl Moved {
         self.lock().remove(&node);
     }
 
-    /// Updates are atomic, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Found>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,8 +3,9 @@
 use super::lock;
 use crate::clock;
 use annulet_protocol::message::{Refusal, RefusalKind};
+use annulet_protocol::sync::Mutex;
 use annulet_replica::fair::{Backlog, Flow, Overload, Size};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const RETRY_MS_MIN: u64 = 10;

@@ -5,11 +5,12 @@
 
 use super::Shared;
 use crate::clock;
+use annulet_protocol::sync::Mutex;
 use annulet_replica::rules::Decided;
 use annulet_replica::storage::durability::SyncPoint;
 use annulet_replica::storage::{Batch, StoreError};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
@@ -122,7 +123,7 @@ impl GroupCommit {
 
     /// The state is valid after each statement, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,11 +10,12 @@ use super::{Failed, lock};
 use crate::clock;
 use crate::metrics::disk::DiskMetrics;
 use crate::scheduling::{measure, run_soon};
+use annulet_protocol::sync::Mutex;
 use annulet_replica::fair::{FairQueue, Flow, Size};
 use smallvec::SmallVec;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 use width::Width;
 

@@ -5,8 +5,9 @@
 
 use super::lock;
 use crate::clock;
+use annulet_protocol::sync::Mutex;
 use annulet_replica::fair::{FairQueue, Flow, Size};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 use std::time::Instant;
 
 /// The sending end. Dropping it closes the queue. Admission bounds its length.

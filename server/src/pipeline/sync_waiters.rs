@@ -1,9 +1,9 @@
 //! Holds back answers until the writes that they depend on are durable.
 
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::sync::Mutex;
 use annulet_replica::rules::Decided;
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The most waiting answers. Further ones are refused.
@@ -35,14 +35,14 @@ impl SyncWaiters {
     /// Registers a batch before it is written. Returns the sync point that its answers wait for,
     /// and whether reaching it takes a sync.
     pub(super) fn enter(&self, decided: &Decided) -> (SyncPoint, bool) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let point = decided.enter(&mut inner.barrier);
         (point, !inner.barrier.is_open(point))
     }
 
     /// Wakes the waiters up to `point`, which is now durable.
     pub(super) fn synced(&self, point: SyncPoint) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.barrier.synced(point);
         let Inner {
             barrier, waiting, ..
@@ -62,7 +62,7 @@ impl SyncWaiters {
         if touched.is_empty() {
             return SyncWait::Open;
         }
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let point = inner.barrier.rests_on(touched);
         if inner.barrier.is_open(point) {
             return SyncWait::Open;
@@ -79,13 +79,8 @@ impl SyncWaiters {
 
     /// Fails all present and future waiters, because no further sync will happen.
     pub(super) fn close(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.closed = true;
         inner.waiting.clear();
-    }
-
-    /// A panic cannot leave the lists inconsistent, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -51,12 +51,12 @@ struct Door {
 
 impl Door {
     fn hold(&self, held: bool) {
-        self.state.lock().unwrap().1 = held;
+        self.state.lock().1 = held;
         self.moved.notify_all();
     }
 
     fn pass(&self) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.0 += 1;
         while state.1 {
             state = self.moved.wait(state).unwrap();
@@ -65,7 +65,7 @@ impl Door {
 
     /// Waits until the operation has started `count` times.
     async fn begun(&self, count: usize) {
-        eventually(|| self.state.lock().unwrap().0 >= count).await;
+        eventually(|| self.state.lock().0 >= count).await;
     }
 }
 

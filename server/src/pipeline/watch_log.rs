@@ -4,12 +4,13 @@ use super::Pipeline;
 use crate::{clock, random};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use annulet_protocol::watch::{ChangePoll, Notices, WAIT_MS_MAX};
 use annulet_replica::repair::fingerprints::Replaced;
 use annulet_replica::watch::{ChangeLogs, Ticket, is_visible};
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
@@ -124,9 +125,8 @@ impl Changes {
         result
     }
 
-    /// Notices are advisory, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Logs> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logs.lock()
     }
 }
 

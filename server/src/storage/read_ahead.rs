@@ -8,11 +8,12 @@
 mod tests;
 
 use crate::storage::{Engine, Entry};
+use annulet_protocol::sync::Mutex;
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use quick_cache::DefaultHashBuilder;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 
 /// A read-ahead that falls behind by more changed keys is abandoned.
 const CHANGED_MAX: usize = 1 << 17;
@@ -257,7 +258,6 @@ fn is_busy<T>(result: &Result<T, StoreError>) -> bool {
     matches!(result, Err(StoreError::Busy(_)))
 }
 
-/// A panic while a lock is held stops the node, so poisoning needs no handling.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -18,6 +18,7 @@ use crate::config::Compression;
 use crate::storage::cache::RecordCache;
 use crate::storage::wal::padding::{self, Padder};
 use crate::storage::{Engine, Entry, wal};
+use annulet_protocol::sync::Mutex;
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use rocksdb::{
@@ -27,7 +28,7 @@ use rocksdb::{
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 const RECORDS: &str = "records_by_bucket";
@@ -272,7 +273,7 @@ impl RocksStore {
     /// Rate-limits the log line about unreadable keys.
     fn may_log(&self) -> bool {
         // The update is atomic, so a poisoned lock is still usable.
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let may = logged.is_none_or(|at| clock::since(at) >= LOG_INTERVAL);
         if may {
             *logged = Some(clock::now());
@@ -320,7 +321,7 @@ impl Store for RocksStore {
         let sequence = self.db.latest_sequence_number();
         if let Some(padder) = &self.padder {
             // A panic leaves at worst a wrong length, which the next call corrects.
-            let mut padder = padder.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut padder = padder.lock();
             if let Err(error) = padder.pad(self.db.path()) {
                 tracing::debug!(%error, "failed to pad the write-ahead log");
             }

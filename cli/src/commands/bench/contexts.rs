@@ -5,9 +5,10 @@ use crate::connect::Session;
 use crate::failure::Failure;
 use annulet::{Context, WriteOptions};
 use annulet_load::Keys;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Holds no map unless the bucket is a siblings bucket.
 #[derive(Clone, Default)]
@@ -61,7 +62,7 @@ impl Contexts {
             return Ok(options);
         };
         let known = {
-            let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let seen = seen.lock();
             seen.get(key).cloned()
         };
         let context = match known {
@@ -77,7 +78,7 @@ impl Contexts {
     /// Records the context that a put or a get returned.
     pub(super) fn record(&self, key: String, context: Option<Context>) {
         if let Some(seen) = &self.seen {
-            let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seen = seen.lock();
             seen.insert(key, context);
         }
     }

@@ -189,7 +189,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// The time allowed per key. It is generous even while all workers read at once.
 const READ_PER_KEY_MAX: Duration = Duration::from_millis(1);
 /// The time allowed for operations that are still in flight at the end.
-const END_MAX: Duration = Duration::from_secs(60);
+const END_MAX: Duration = Duration::from_mins(1);
 /// Ample for a histogram, which has a few thousand distinct values.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
@@ -199,8 +199,8 @@ mod tests {
 
     #[test]
     fn workers_have_time_to_read_many_keys() {
-        assert!(start_max(10_000) < Duration::from_secs(60));
-        assert!(start_max(5_000_000) > Duration::from_secs(3_600));
+        assert!(start_max(10_000) < Duration::from_mins(1));
+        assert!(start_max(5_000_000) > Duration::from_hours(1));
     }
 
     #[test]

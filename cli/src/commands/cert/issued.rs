@@ -17,7 +17,7 @@ pub(super) fn keep(dir: &Path, name: &str, file: &Path) -> Result<Option<PathBuf
     if !file.exists() {
         return Ok(None);
     }
-    let text = String::from_utf8_lossy(&files::read(file)?).into_owned();
+    let text = String::from_utf8_lossy_owned(files::read(file)?);
     let Some((serial, _)) = pki::serial_and_expiry(text.as_bytes()) else {
         return Ok(None);
     };

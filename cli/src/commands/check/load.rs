@@ -304,7 +304,7 @@ mod tests {
     fn operations_start_in_bursts_aligned_across_clients_and_processes() {
         let load = Load {
             name: "load".into(),
-            lasts: Duration::from_secs(60),
+            lasts: Duration::from_mins(1),
             clients: 4,
             keys: 4,
             operations: 20_000,

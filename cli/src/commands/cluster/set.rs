@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_delay_and_the_share_have_limits() {
-        assert_eq!(delay("30m"), Ok(Delay(Some(Duration::from_secs(1_800)))));
+        assert_eq!(delay("30m"), Ok(Delay(Some(Duration::from_mins(30)))));
         assert_eq!(delay("off"), Ok(Delay(None)));
         for bad in ["0", "9s", "31d", "1e18", "soon", ""] {
             assert!(delay(bad).is_err(), "{bad}");

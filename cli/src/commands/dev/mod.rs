@@ -369,7 +369,7 @@ fn temporary_directory() -> Result<tempfile::TempDir, Failure> {
 }
 
 /// Starting includes opening the store, which may have a log to replay.
-const START_MAX: Duration = Duration::from_secs(60);
+const START_MAX: Duration = Duration::from_mins(1);
 const LEVEL_MAX: Duration = Duration::from_secs(15);
 const START_TRIES: usize = 5;
 const ASK_AGAIN: Duration = Duration::from_millis(50);

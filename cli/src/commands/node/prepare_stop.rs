@@ -26,7 +26,7 @@ pub(crate) struct PrepareStopArgs {
 
 /// Well below the time after which a node forgets the request.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-const SETTLE_MAX: Duration = Duration::from_secs(3_600);
+const SETTLE_MAX: Duration = Duration::from_hours(1);
 
 pub(super) async fn run(args: &PrepareStopArgs, common: &Common) -> Result<Exit, Failure> {
     let settle = args.settle.unwrap_or_default();

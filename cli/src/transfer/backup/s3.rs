@@ -245,7 +245,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// The default of `AWS_TIMEOUT`: enough for a chunk on a slow link.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(2);
 const ERROR_CHARACTERS_MAX: usize = 1_000;
 
 #[cfg(test)]

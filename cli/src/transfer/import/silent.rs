@@ -23,7 +23,7 @@ impl Silent {
 }
 
 /// How long a replica is assumed to stay down. Each new attempt can cost seconds.
-const ASSUMED_DOWN_FOR: Duration = Duration::from_secs(300);
+const ASSUMED_DOWN_FOR: Duration = Duration::from_mins(5);
 
 #[cfg(test)]
 mod tests {

@@ -14,10 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The progress of a rebalance across the whole cluster.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// let progress = client.progress().await?;
 /// match progress.seconds_left {
 ///     Some(0) => println!("no rebalance in progress"),
@@ -54,10 +51,7 @@ pub struct Progress {
 /// The progress of one move: a change of one partition's preference list in one region.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// for one in client.progress().await?.moves {
 ///     let copied = one.copied().map_or("?".into(), |part| format!("{:.0} %", 100.0 * part));
 ///     println!("partition {}: {:?} to {:?}, {copied}", one.partition, one.from, one.to);
@@ -83,10 +77,7 @@ pub struct MoveProgress {
 /// The progress of one target replica of a move.
 ///
 /// ```
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-/// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+#[doc = connected!()]
 /// for one in client.progress().await?.moves {
 ///     for replica in one.owners.iter().filter(|replica| replica.is_new) {
 ///         println!("{} streams partition {}: {:?}", replica.id, one.partition, replica.copied);
@@ -111,10 +102,7 @@ impl MoveProgress {
     /// Returns the mean progress of the target replicas, 0 to 1, or `None` if any has not reported.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// for one in client.progress().await?.moves {
     ///     println!("partition {}: {:?}", one.partition, one.copied());
     /// }
@@ -130,10 +118,7 @@ impl MoveProgress {
     /// Returns the number of target replicas that have all of their data.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// for one in client.progress().await?.moves {
     ///     println!("partition {}: {} of {}", one.partition, one.over(), one.owners.len());
     /// }
@@ -153,10 +138,7 @@ impl Progress {
     /// Computes the progress from a view and node statuses that the caller has already fetched.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// // Reuses a view and member states that are needed anyway.
     /// let (view, members) = (client.newest_view().await?, client.members().await);
     /// let progress = annulet::admin::Progress::of(&view, &members);
@@ -208,10 +190,7 @@ impl Progress {
     /// Returns whether the rebalance is complete: no move is in progress or pending.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    #[doc = connected!()]
     /// if !client.progress().await?.is_still() {
     ///     println!("wait for the rebalance before changing the next node");
     /// }

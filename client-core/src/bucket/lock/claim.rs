@@ -12,10 +12,11 @@ use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::BucketId;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 /// One call's claim on a lock's key.
 pub(super) struct Claim {
@@ -80,9 +81,7 @@ impl Claim {
     }
 
     pub(super) fn written_in(&self) -> MutexGuard<'_, Option<BucketId>> {
-        self.written_in
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.written_in.lock()
     }
 
     /// The lease's clock is read first, so that a pause here can only shorten the lease.

@@ -16,10 +16,11 @@ use annulet_coordinator::session::join;
 use annulet_protocol::hash::KeyId;
 use annulet_protocol::record::{Head, Version};
 use annulet_protocol::session::Known;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The buckets for which a client has near caches. A client without any takes no lock.
 #[derive(Debug, Default)]

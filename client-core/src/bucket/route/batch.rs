@@ -6,9 +6,10 @@ use crate::bucket::pacing::is_answer;
 use annulet_coordinator::batch::Callback;
 use annulet_coordinator::client::check_key;
 use annulet_coordinator::{Error, Result};
+use annulet_protocol::sync::Mutex;
 use futures_util::{Stream, StreamExt, future};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The results of a batch on their way to its callers.
 struct Results<K: Kind> {

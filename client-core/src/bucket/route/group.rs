@@ -5,9 +5,10 @@ use super::{Kind, Sink, lock};
 use crate::bucket::Bucket;
 use annulet_coordinator::Result;
 use annulet_coordinator::batch::read::KEYS_MAX;
+use annulet_protocol::sync::Mutex;
 use futures_util::{Stream, StreamExt, stream};
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Receives the result of one call. It is dropped without one if the call was cancelled.

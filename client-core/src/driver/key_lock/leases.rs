@@ -5,9 +5,10 @@ use annulet_coordinator::strong::lease::busy;
 use annulet_coordinator::strong::lease::queue::{Obstacle, Queue, Ticket};
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::hash::KeyId;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -52,19 +53,19 @@ impl Leases {
     /// # Errors
     /// `Overloaded` if the queue is full.
     pub(crate) fn join(&self, slot: Slot, clock: Clock) -> Result<Position> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.queues.len() >= table.sweep_at {
             let now_ms = clock.boot_ms();
             table
                 .queues
-                .retain(|_, shared| !lock(&shared.queue).is_idle(now_ms));
+                .retain(|_, shared| !shared.queue.lock().is_idle(now_ms));
             let sweep_at = 2 * table.queues.len() + IDLE_KEPT;
             table.queues.shrink_to(sweep_at);
             table.sweep_at = sweep_at;
         }
         let shared = Arc::clone(table.queues.entry(slot).or_default());
         let wake = Arc::default();
-        let ticket = lock(&shared.queue).join(Arc::clone(&wake))?;
+        let ticket = shared.queue.lock().join(Arc::clone(&wake))?;
         Ok(Position {
             shared,
             ticket,
@@ -85,7 +86,7 @@ impl Leases {
 
 impl Position {
     pub(crate) fn queue(&self) -> MutexGuard<'_, Queue<Arc<Notify>>> {
-        lock(&self.shared.queue)
+        self.shared.queue.lock()
     }
 
     /// Waits until this call is the first waiter.
@@ -146,11 +147,6 @@ impl Drop for Position {
     fn drop(&mut self) {
         self.leave();
     }
-}
-
-/// The queues are advisory, so a poisoned one is still safe to use.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The least number of new queues between two sweeps.

@@ -31,6 +31,7 @@ use crate::size_limit::residents::Residents;
 use crate::storage::{Batch, Span, StoreError};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::view::View;
 use blocks::Blocks;
 pub use blocks::Division;
@@ -40,7 +41,7 @@ pub use depth::Sizing;
 use journal::Journal;
 pub(crate) use scan::Previous;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 pub use summary::Totals;
 use summary::{Delta, Summary, leaf_of};
 
@@ -428,8 +429,7 @@ impl Fingerprints {
         Some(work(&mut inner.residents, &totals))
     }
 
-    /// A panic while the lock is held ends the process, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -10,9 +10,9 @@ use super::{Decided, RequestContext};
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::message::{Answer, WasStored};
 use annulet_protocol::record::Version;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::time::client::CLOSE_MS;
 use annulet_protocol::timestamp::Stamp;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The sets of a node: 4 MiB, for about 260,000 versions.
 pub const SETS: usize = 1 << 16;
@@ -40,7 +40,7 @@ impl Overwritten {
 
     /// Whether the node has ever stored this version, which is below the one that it stores now.
     pub fn was_stored(&self, context: RequestContext<'_>, version: &Version) -> WasStored {
-        let sets = self.lock();
+        let sets = self.0.lock();
         let set = &sets[version.checksum as usize % sets.len()];
         if set.contains(&(version.stamp, version.checksum)) {
             return WasStored::Yes;
@@ -59,7 +59,7 @@ impl Overwritten {
         // Timestamps that wrong clocks have left must not occupy the table until their time comes.
         let future = Stamp::at(context.now_ms + SKEW_MS_MAX);
         let rank = |stamp: Stamp| (stamp <= future, stamp);
-        let mut sets = self.lock();
+        let mut sets = self.0.lock();
         for version in replaced {
             let at = version.checksum as usize % sets.len();
             let lowest = sets[at].iter_mut().min_by_key(|(stamp, _)| rank(*stamp));
@@ -67,11 +67,6 @@ impl Overwritten {
                 *entry = (version.stamp, version.checksum);
             }
         }
-    }
-
-    /// Each entry is written whole, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, Vec<Set>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -21,9 +21,9 @@ pub(crate) use walk::{Walk, read_positions};
 use crate::repair::digest::{Digest, NEVER};
 use crate::repair::fingerprints::Replaced;
 use crate::storage::layout::siblings;
-use crate::workers::Locked;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ pub type GroupId = (u32, KeyHash);
 /// The table of one node.
 #[derive(Debug, Default)]
 pub struct GroupSizes {
-    table: Locked<Table>,
+    table: Mutex<Table>,
     /// The number of pages that measurements have read.
     pages: AtomicU64,
 }

@@ -1,9 +1,9 @@
 //! An in-memory store with the same guarantees as the server's, which can simulate crashes.
 
 use crate::storage::{Batch, Change, Direction, Family, Slice, Span, Store, StoreError, bucket_of};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// An in-memory store that tracks which writes a crash would lose.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl MemoryStore {
     /// Simulates a crash that the first `keep` unsynced batches survive, as a prefix of a
     /// write-ahead log can.
     pub fn crash_keeping(&self, keep: usize) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         while inner.undo.len() > keep {
             for (place, before) in inner.undo.pop_back().into_iter().flatten().rev() {
                 match before {
@@ -50,17 +50,17 @@ impl MemoryStore {
 
     /// The number of batches that a crash would lose.
     pub fn unsynced(&self) -> usize {
-        self.lock().undo.len()
+        self.inner.lock().undo.len()
     }
 
     /// The current write position, up to which a sync that starts now makes data durable.
     pub fn mark(&self) -> Mark {
-        Mark(self.lock().written)
+        Mark(self.inner.lock().written)
     }
 
     /// Completes a sync that started at `mark`. Later batches stay unsynced.
     pub fn sync_to(&self, mark: Mark) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let newer = usize::try_from(inner.written.saturating_sub(mark.0)).unwrap_or(usize::MAX);
         let older = inner.undo.len().saturating_sub(newer);
         inner.undo.drain(..older);
@@ -68,7 +68,7 @@ impl MemoryStore {
 
     /// All entries of a family, in key order.
     pub fn entries(&self, family: Family) -> Vec<(Bytes, Bytes)> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let range = inner.entries.iter().filter(|((f, _), _)| *f == family);
         range
             .map(|((_, key), value)| (key.clone(), value.clone()))
@@ -77,17 +77,12 @@ impl MemoryStore {
 
     /// Corrupts a stored value in place, as a failing disk does.
     pub fn corrupt(&self, family: Family, key: &Bytes, corruption: impl FnOnce(&mut Vec<u8>)) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(value) = inner.entries.get_mut(&(family, key.clone())) {
             let mut bytes = value.to_vec();
             corruption(&mut bytes);
             *value = bytes.into();
         }
-    }
-
-    /// A panic elsewhere leaves the map consistent, so poisoning is ignored.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,14 +97,14 @@ impl Inner {
 
 impl Store for MemoryStore {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         keys.iter()
             .map(|key| Ok(inner.entries.get(&(family, key.clone())).cloned()))
             .collect()
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut slice = Slice::default();
         let mut bytes = 0;
         let is_within = |((of, key), _): &(&(Family, Bytes), &Bytes)| {
@@ -136,13 +131,13 @@ impl Store for MemoryStore {
     }
 
     fn buckets(&self) -> Result<Vec<u32>, StoreError> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let buckets: BTreeSet<_> = inner.records().filter_map(|key| bucket_of(key)).collect();
         Ok(buckets.into_iter().collect())
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let mut replaced = Vec::with_capacity(batch.len());
         for change in batch {
             match change {
@@ -182,7 +177,7 @@ impl Store for MemoryStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.lock().undo.clear();
+        self.inner.lock().undo.clear();
         Ok(())
     }
 }

@@ -15,10 +15,11 @@ use crate::size_limit::recency::{Recency, SLOTS};
 use annulet_protocol::erasure::Cleanup;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Operation;
+use annulet_protocol::sync::Mutex;
 use annulet_protocol::workers::WorkerStatus;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 /// The most corrupt records that are queued for repair.
 const CORRUPT_MAX: usize = 10_000;
@@ -28,36 +29,36 @@ const CORRUPT_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Shared {
     /// The progress of the streams that this node receives.
-    pub streamer: Locked<Streamer>,
+    pub streamer: Mutex<Streamer>,
     /// Their rate.
-    pub rate_meter: Locked<RateMeter>,
+    pub rate_meter: Mutex<RateMeter>,
     /// The state of hint delivery.
-    pub replayer: Locked<Replayer>,
+    pub replayer: Mutex<Replayer>,
     /// The state of the forwarding queues.
-    pub forwarder: Locked<Forwarder>,
+    pub forwarder: Mutex<Forwarder>,
     /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
-    pub confirmed: Locked<Confirmed>,
+    pub confirmed: Mutex<Confirmed>,
     /// What this node has confirmed after bucket moves and deletions.
-    pub cleanup: Locked<Cleanup>,
+    pub cleanup: Mutex<Cleanup>,
     /// The requests to anti-entropy, and its status.
-    pub repair: Locked<RepairControl>,
+    pub repair: Mutex<RepairControl>,
     /// What clients have done to the buckets that have a size limit.
-    pub demand: Locked<Demand>,
+    pub demand: Mutex<Demand>,
     /// The times of recent reads. It is allocated for the first evicting bucket.
     pub recency: OnceLock<Recency>,
     /// The sizes of the large groups.
     pub groups: GroupSizes,
-    pub(super) brake: Locked<Brake>,
+    pub(super) brake: Mutex<Brake>,
     /// The buckets that have nearly reached their quota.
-    pub(super) short: Locked<BTreeSet<u32>>,
+    pub(super) short: Mutex<BTreeSet<u32>>,
     /// Those of them with expired values that stay because safe time is behind.
-    pub awaiting_safe_time: Locked<BTreeSet<u32>>,
+    pub awaiting_safe_time: Mutex<BTreeSet<u32>>,
     /// The storage keys of the corrupt records that were found since the last check.
-    pub(super) corrupt: Locked<Vec<Bytes>>,
+    pub(super) corrupt: Mutex<Vec<Bytes>>,
     /// The ranges to purge, if anti-entropy has listed them again.
-    pub(crate) due: Locked<Option<Due>>,
-    pub(super) reads: Locked<Reads>,
-    pub(super) activities: Locked<BTreeMap<Kind, Activity>>,
+    pub(crate) due: Mutex<Option<Due>>,
+    pub(super) reads: Mutex<Reads>,
+    pub(super) activities: Mutex<BTreeMap<Kind, Activity>>,
 }
 
 /// What has happened since the buckets with a size limit were last measured.
@@ -75,10 +76,6 @@ pub(super) struct Reads {
     pub(super) store_cost: u64,
     pub(super) is_searching: bool,
 }
-
-/// A mutex that stays usable after a panic, which stops the node anyway.
-#[derive(Debug, Default)]
-pub struct Locked<T>(Mutex<T>);
 
 impl Shared {
     /// The status of every worker that has started.
@@ -133,12 +130,5 @@ impl Shared {
     /// The times of recent reads.
     pub fn recency(&self) -> &Recency {
         self.recency.get_or_init(|| Recency::new(SLOTS))
-    }
-}
-
-impl<T> Locked<T> {
-    /// Waits for the lock.
-    pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

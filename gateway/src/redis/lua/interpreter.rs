@@ -4,6 +4,7 @@ use super::convert::{Abort, Extractor, InLua};
 use super::threads::{Running, Shared, lock};
 use super::{FULL, Limits, compile};
 use crate::clock::{self, ThreadClock};
+use annulet_protocol::sync::Mutex;
 use annulet_redis::script::{Call, Interpreter, Purpose, sha1_hex};
 use annulet_redis::{Reason, Reply};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Value, Variadic, VmState};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 pub(in crate::redis) struct Luau {

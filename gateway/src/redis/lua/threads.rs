@@ -6,8 +6,9 @@
 use super::{FULL, Limits, Luau, TIGHT};
 use crate::clock::ThreadClock;
 use annulet::{Error, ErrorKind, Result};
+use annulet_protocol::sync::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -144,7 +145,7 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> Result<()> {
 }
 
 pub(super) fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }
 
 /// How often a running script's time is read, and by how much it may exceed its limit.

@@ -8,12 +8,13 @@ use super::key::Request;
 use super::{Done, Failure, Result, Target};
 use crate::redis::lock;
 use annulet::{Error, ErrorKind};
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
 /// The queues in use by database and key, each with its number of users.

@@ -77,7 +77,7 @@ async fn a_bulk_command_reads_one_page_at_a_time_beside_clients() {
         let pages = &bench.pipeline.pages.pool;
         let ran = pages.map(Flow::Bucket(GROUP), vec![()], |_| ());
         tokio::time::timeout(TIMEOUT, ran).await.unwrap().unwrap();
-        assert_eq!(bench.probe.paging.state.lock().unwrap().0, 1);
+        assert_eq!(bench.probe.paging.state.lock().0, 1);
         bench.probe.paging.hold(false);
     };
     for page in tokio::join!(bulk, other).0 {

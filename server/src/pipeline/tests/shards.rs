@@ -85,7 +85,7 @@ async fn a_failed_sync_fails_the_shards_that_wait_for_it() {
     for write in writes {
         assert_eq!(write.await.unwrap(), Err(Failed));
     }
-    assert_eq!(bench.probe.syncing.state.lock().unwrap().0, 1, "no retry");
+    assert_eq!(bench.probe.syncing.state.lock().0, 1, "no retry");
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn the_uncached_gets_of_one_request_are_read_by_several_threads_at_once() 
     let cached = bench.ask(gets.clone()).await.unwrap();
     bench.probe.cold.store(true, Ordering::SeqCst);
     bench.probe.reading.hold(true);
-    let before = bench.probe.reading.state.lock().unwrap().0;
+    let before = bench.probe.reading.state.lock().0;
     let uncached = bench.spawn(gets);
     bench.probe.reading.begun(before + 3).await;
     bench.probe.reading.hold(false);

@@ -107,7 +107,7 @@ fn is_network_error(error: &Error) -> bool {
 }
 
 /// An operation that has failed for this long is not attempted again.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
 /// The retries within one attempt reuse its credentials, which may have only five minutes left.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(270);
 const BUSY_CODES: [&str; 4] = [

@@ -16,9 +16,9 @@ use super::summary::{Delta, Piece, Summary};
 use super::{Fingerprints, Inner};
 use crate::storage::{Batch, Change, Family, Span, Store};
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 
 /// A smaller journal is not worth a checkpoint.
 const JOURNAL_BYTES_MIN: usize = 1 << 20;

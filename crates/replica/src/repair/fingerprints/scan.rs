@@ -7,9 +7,9 @@ use crate::repair::digest::Digest;
 use crate::storage::Batch;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::repair::RangeId;
+use annulet_protocol::sync::Mutex;
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 /// What a complete scan has shown about a range's previous summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@ use super::files::Tables;
 use super::garbage::{Region, Survey};
 use crate::storage::rocks::{RocksStore, failed};
 use crate::storage::{Engine, Reclaimed, Stall, Urgency};
+use annulet_protocol::sync::Mutex;
 use annulet_replica::storage::{Batch, Change, Family, Store, StoreError};
 use rocksdb::properties::{
     CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, LIVE_SST_FILES_SIZE, NUM_DELETES_ACTIVE_MEM_TABLE,
@@ -25,7 +26,6 @@ use rocksdb::properties::{
 use rocksdb::{BottommostLevelCompaction, CompactOptions, ErrorKind, WriteBatch};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Less garbage than this is not worth a compaction.
 pub(super) const GARBAGE_BYTES_MIN: u64 = 256 << 10;
@@ -103,16 +103,12 @@ impl Space {
     /// A pass may rewrite all records, but only the pointers and a few files of large values. Each
     /// needs writes in proportion, and at least a file's worth.
     pub(super) fn has_grown(&self, now: Extent, file_bytes: u64) -> bool {
-        let mut settled = self.settled();
+        let mut settled = self.settled.lock();
         let settled = settled.get_or_insert(now);
         settled.records = settled.records.min(now.records);
         settled.blobs = settled.blobs.min(now.blobs);
         now.records - settled.records >= file_bytes.max(settled.records / GROWTH_DIVISOR)
             || now.blobs - settled.blobs >= file_bytes.max(POINTERS_FACTOR * now.pointers)
-    }
-
-    fn settled(&self) -> MutexGuard<'_, Option<Extent>> {
-        self.settled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes a running pass end after its current compaction, and later ones do nothing.
@@ -126,12 +122,7 @@ impl Space {
 
     /// Waits until no pass is running.
     pub(super) fn wait(&self) {
-        drop(self.history());
-    }
-
-    /// The history only saves work, so it is still good after a panic.
-    fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        drop(self.history.lock());
     }
 }
 
@@ -141,7 +132,7 @@ pub(super) fn run(
     urgency: Urgency,
     room: &dyn Fn() -> u64,
 ) -> Result<Reclaimed, StoreError> {
-    let mut history = store.space.history();
+    let mut history = store.space.history.lock();
     let sequence = store.db.latest_sequence_number();
     let health = store.health();
     let writes = sequence.saturating_sub(std::mem::replace(&mut history.sequence, sequence));
@@ -163,7 +154,7 @@ pub(super) fn run(
         background_errors: health.background_errors,
     };
     let outcome = pass.run(&mut history.families);
-    *store.space.settled() = Some(store.extent());
+    *store.space.settled.lock() = Some(store.extent());
     match outcome {
         Ok(()) => {
             if health.reclaim_suspended {
@@ -184,7 +175,7 @@ pub(super) fn run_forced<T>(
     room: &dyn Fn() -> u64,
     work: impl FnOnce(&Pass<'_>) -> Result<T, Halt>,
 ) -> Result<T, Halt> {
-    let _running = store.space.history();
+    let _running = store.space.history.lock();
     let health = store.health();
     if health.reclaim_suspended {
         return Err(Halt::Failed(StoreError::Corrupt(SUSPENDED.into())));
