@@ -71,7 +71,8 @@ def settings(build: Build, work: Path) -> Iterator[str]:
         yield from (label + name for name in re.findall(r"\w+", known[1]))
     crates = ["cli/src", "client-core/src", "server/src"]
     variables = literals(build, r"ANNULET_[A-Z_]+|RUST_LOG", *crates)
-    yield from (f"environment: {name}" for name in variables)
+    # Only the client's examples read that variable.
+    yield from (f"environment: {name}" for name in variables - {"ANNULET_SCENE"})
 
 
 def rust(build: Build) -> Iterator[str]:

@@ -193,7 +193,7 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
             assert len(got.value.body()) < 600_000
             status = got.value.json()
             expect(tile(page, "Nodes up")).to_have_text("0 of 1,000")
-            expect(page.locator("#problems")).to_contain_text("999 nodes are down")
+            expect(page.locator("#problems")).to_contain_text("and 989 more: down")
             screenshot(page, "thousand-down")
 
     for number, node in enumerate(status["nodes"]):
