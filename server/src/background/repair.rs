@@ -15,7 +15,7 @@ pub(crate) fn published(state: &State) -> RepairReport {
     state.workers().repair.lock().report(clock::mono_ms())
 }
 
-/// The same, with the workers, the current number of recovering ranges, and the delays that fill quotas.
+/// The same, with the workers, the current recovering ranges, and the delays that fill quotas.
 pub(super) fn current(state: &State) -> RepairReport {
     let mut report = published(state);
     with_local(state, |local| {

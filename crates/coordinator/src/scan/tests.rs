@@ -12,6 +12,7 @@ use annulet_protocol::record::{Origin, Record, Version};
 use annulet_protocol::scan::{PageEntry, PageKey};
 use annulet_protocol::session::{Seen, Token};
 use annulet_protocol::timestamp::Stamp;
+use std::cmp::Reverse;
 
 const LIMITS: PageLimits = PageLimits {
     entries: 10,
@@ -287,11 +288,10 @@ fn replicas_sending_a_large_page_get_extra_time() {
 fn malformed_page_does_not_count_as_an_answer() {
     let whole = || vec![entry("a", 1, true), entry("b", 1, true)];
     let reversed = || {
-        let Answer::Page(mut page) = page(whole(), false) else {
-            unreachable!("`page` returns a page");
-        };
-        page.entries.reverse();
-        Answer::Page(page)
+        let mut entries = whole();
+        entries.sort_by_key(|one| Reverse(key(str::from_utf8(&one.key).expect("text"))));
+        let read = |one: PageEntry| (one.key, Answer::FoundHead(one.head));
+        Answer::Page(page_of(entries.into_iter().map(read).collect(), None))
     };
     let backwards = Answer::Page(Page {
         reached: Some(Bytes::new()),

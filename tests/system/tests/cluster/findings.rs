@@ -26,7 +26,8 @@ const STEPS: &[(Cause, &str, &[&str])] = &[
     (Cause::Tear(1), "degraded", &["down", "recovering"]),
     (Cause::Restart(2), "healthy", &["quota_full"]),
     (Cause::Run("cluster set --list-length 4"), "healthy", &[]),
-    (Cause::Run("bucket create wide --replicas 4"), "degraded", &["under_replicated"]),
+    (Cause::Run("bucket create wide --mode lww --replicas 4"),
+        "degraded", &["under_replicated"]),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

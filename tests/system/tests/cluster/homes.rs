@@ -3,6 +3,7 @@
 use annulet::admin::BucketSpec;
 use annulet::{Client, ConnectOptions, ErrorKind, Level, Mode, WatchEvent, WatchOptions};
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
+use annulet_tests::cluster::relay::Relay;
 use annulet_tests::cluster::wire::{metric_of, repair_report};
 use annulet_tests::cluster::{Cluster, Options};
 use std::time::Duration;
@@ -171,11 +172,7 @@ async fn region_failover_is_opt_in_and_ends_when_the_region_recovers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
     const BUCKETS: u64 = 40;
-    let options = Options {
-        relays: true,
-        ..Options::servers(1)
-    };
-    let cluster = Cluster::start_with(options).await;
+    let cluster = Cluster::start(1).await;
     let admin = Client::connect(cluster.admin_profile()).await.unwrap();
     // Names that do not compress.
     let name = |number: u64| {
@@ -186,13 +183,18 @@ async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
     for number in 0..BUCKETS {
         admin.create_bucket_with(name(number), &spec).await.unwrap();
     }
-    let mut profile = cluster.profile();
     let cache = cluster.directory().join("view.cache");
-    profile.view_cache = Some(cache.clone());
     let connect = async || {
-        let before = cluster.relay(0).counts().bytes_back;
-        let client = Client::connect(profile.clone()).await.unwrap();
-        (client, cluster.relay(0).counts().bytes_back - before)
+        // A relay of its own, because the node also connects to its advertised address.
+        let relays = [Relay::to(cluster.address(0))];
+        let options = ConnectOptions {
+            profile: Some(cluster.directory().join("profile.toml")),
+            address_map: Some(cluster.address_map(&relays)),
+            view_cache: Some(cache.clone()),
+            ..ConnectOptions::default()
+        };
+        let client = options.connect().await.unwrap();
+        (client, relays[0].counts().bytes_back)
     };
     admin.close().await;
     let (first, whole) = connect().await;
