@@ -1,4 +1,4 @@
-"""Runs the cases that all languages have in common, by either client."""
+"""Runs the cross-language conformance cases with the async or the blocking client."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ POLL_SECONDS = 0.1
 
 
 def written(value: Any) -> bytes:
-    """Bytes as a case writes them."""
+    """Decodes a case's byte string: text, hex or a repeated pattern."""
     if isinstance(value, str):
         return value.encode()
     if "hex" in value:
@@ -30,21 +30,21 @@ def written(value: Any) -> bytes:
 
 
 def elements(given: Any) -> Iterator[bytes]:
-    """Elements of a set as a case writes them: one by one, or as all numbers below one."""
+    """Decodes a case's set elements: a list, or `{"numbers": n}` for 0 to n - 1."""
     if isinstance(given, dict):
         return (str(number).encode() for number in range(given["numbers"]))
     return map(written, given)
 
 
 def seconds(ms: Any) -> float | None:
-    """A duration or a moment as a case writes it."""
+    """Converts a case's duration or timestamp from milliseconds to seconds."""
     if ms is None:
         return None
     return math.inf if ms == "infinite" else ms / 1000
 
 
 class Runner:
-    """Runs steps by one of the clients; `settle` waits for what a call gives."""
+    """Runs steps with either client. `settle` awaits a call's result if it is awaitable."""
 
     def __init__(self, scene: dict[str, Any], run: str, module: Any) -> None:
         self.scene = scene
@@ -62,7 +62,7 @@ class Runner:
         return await given if inspect.isawaitable(given) else given
 
     async def run_case(self, number: int, case: Step) -> None:
-        """Runs one case to its end, or to the first step that does not go as it says."""
+        """Runs one case, and stops at the first step that fails."""
         self.case, self.saved, self.locks = number, {}, {}
         self.caches, self.watches = {}, {}
         if "main" not in self.clients:
@@ -70,7 +70,7 @@ class Runner:
         for step in case["steps"]:
             try:
                 await self.step(step)
-            except Exception as error:  # Whatever it is, it is the report.
+            except Exception as error:  # Report any error with the step that raised it.
                 raise AssertionError(f"{str(step)[:300]}\n  {error!r:.600}") from error
 
     async def close(self) -> None:
@@ -106,7 +106,7 @@ class Runner:
             self.saved[name] = self.item(shown, item)
 
     def item(self, shown: Any, name: str) -> Any:
-        """A part of what is shown, in the terms of the cases."""
+        """Returns a field of a result, by the name and in the unit that the cases use."""
         if isinstance(shown, dict):
             return shown[name]
         if name in ("expires", "expires_at_ms"):
@@ -161,14 +161,14 @@ class Runner:
         return bool(wanted == found)
 
     def given(self, step: Step, name: str) -> Any:
-        """What was saved under the name that the field gives, or what the field is itself."""
+        """Returns a step's field, resolving `$name` to the value that an earlier step saved."""
         value = step.get(name)
         if isinstance(value, str) and value.startswith("$"):
             return self.saved[value[1:]]
         return value
 
     def stored(self, step: Step, name: str) -> Any:
-        """A value or a token, or the one that an earlier step has saved."""
+        """Returns a value or token as bytes, either literal or saved by an earlier step."""
         given = self.given(step, name)
         return given if isinstance(given, bytes) else written(given)
 
@@ -179,7 +179,7 @@ class Runner:
         return written(key) if step.get("exact") else self.prefix() + written(key)
 
     def entries(self, step: Step) -> list[tuple[bytes, bytes]]:
-        """Keys and values as a case writes them: one by one, or all numbers below one."""
+        """Decodes a step's entries: a list of pairs, or `{"numbers": n}` for 0 to n - 1."""
         given = step["entries"]
         if isinstance(given, dict):
             given = [(str(number), str(number)) for number in range(given["numbers"])]
@@ -202,7 +202,7 @@ class Runner:
         return await self.settle(self.module.connect(**options))
 
     def expanded(self, setting: Any) -> Any:
-        """A connection setting, with the scene's values in place of `{NAME}`."""
+        """A connection setting, with the fixture's values in place of `{NAME}`."""
         if isinstance(setting, list):
             return [self.expanded(one) for one in setting]
         return setting.format_map(self.scene["settings"])
@@ -281,7 +281,7 @@ class Runner:
         }
 
     def merge(self, step: Step) -> dict[str, Any]:
-        """What buckets that merge by themselves hold, which asks no server."""
+        """Runs a step that encodes or decodes a counter or set locally, without a request."""
         value = self.stored(step, "value") if "value" in step else None
         match step["do"]:
             case "counter_total":

@@ -12,7 +12,7 @@ import pytest
 
 @pytest.fixture(scope="session")
 def scene() -> dict[str, Any]:
-    """Where clusters, profiles and cases are."""
+    """The fixture's description: server PIDs, profile paths and the conformance cases."""
     found: dict[str, Any] = json.loads(Path(os.environ["ANNULET_SCENE"]).read_text())
     return found
 

@@ -1,4 +1,4 @@
-"""A process that runs out of memory."""
+"""Simulates running out of memory."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LEFT = 4 << 20
 
 @contextmanager
 def scarce() -> Iterator[None]:
-    """Meanwhile this process gets a little more than it has, and nothing of 8 MiB."""
+    """Limits the address space to its current size plus 4 MiB, so an 8 MiB allocation fails."""
     pages = int(Path("/proc/self/statm").read_text().split()[0])
     before = resource.getrlimit(resource.RLIMIT_AS)
     most = pages * resource.getpagesize() + LEFT

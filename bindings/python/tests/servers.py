@@ -1,4 +1,4 @@
-"""Servers of the scene, stopped for a while."""
+"""Pauses and resumes the fixture's servers."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from typing import Any
 
 
 def send(process: int, name: str) -> None:
-    """Sends a signal; a process that is to stop has stopped when this returns.
+    """Sends a signal. For SIGSTOP, waits until every thread of the process has stopped.
 
-    The system stops its threads one after the other, each where it is in a moment.
+    The kernel stops the threads asynchronously, so some may still run after `kill` returns.
     """
     os.kill(process, getattr(signal, f"SIG{name}"))
     while name == "STOP" and not all(map(has_stopped, Path(f"/proc/{process}/task").iterdir())):
@@ -29,14 +29,14 @@ def relay_signal(port: int, process: int, name: str) -> None:
 
 
 def has_stopped(thread: Path) -> bool:
-    # Behind the name, which may have anything in it.
+    # The state follows the command name, which may contain spaces and parentheses.
     state = (thread / "stat").read_text().rpartition(")")[2].split()[0]
     return state == "T"
 
 
 @contextmanager
 def stopped(scene: dict[str, Any]) -> Iterator[None]:
-    """The server that is by itself, while it does not answer."""
+    """Pauses the server of the single-node cluster for the duration of the block."""
     process = scene["servers"]["lonely"]
     send(process, "STOP")
     try:

@@ -1,4 +1,4 @@
-"""What the frameworks' own suites do not check. `adapter_tests` runs those suites."""
+"""Adapter behavior that the frameworks' own suites, run by `adapter_tests`, do not cover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is particular to `asyncio`: cancelling, loops, threads, many calls at once."""
+"""Behavior specific to `asyncio`: cancellation, event loops, threads and concurrent calls."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ import uvloop
 from annulet import _async
 from servers import stopped
 
-# Far below the timeout of the calls, far above what a busy machine delays.
+# Well below the calls' timeout, and well above scheduling delays on a busy machine.
 SOON = 5.0
 
 
@@ -64,7 +64,7 @@ def test_connecting_that_is_cancelled_leaves_its_servers_at_once(
         with pytest.raises(asyncio.CancelledError):
             await connecting
         with connection:
-            # What it has said so far, and then the end; by itself it ends after five seconds.
+            # Read until EOF, which must come before the client's own 5-second timeout.
             while await asyncio.wait_for(loop.sock_recv(connection, 4_096), SOON / 2):
                 pass
 
@@ -79,7 +79,7 @@ def test_connecting_that_is_cancelled_leaves_its_servers_at_once(
 
 
 class Recorded:
-    """An operation that never ends, and tells whether it was given up."""
+    """An operation that never completes, and records whether it was cancelled."""
 
     def __init__(self) -> None:
         self.given_up = False
@@ -111,7 +111,7 @@ def test_however_a_call_is_left_its_operation_is_given_up() -> None:
         coroutine.close()
         for operation in (cancelled, timed, closed):
             assert operation.given_up
-            # Or the loop complains of a result that nobody looked at.
+            # Otherwise the loop would log an exception that was never retrieved.
             assert operation.future is not None and operation.future.cancelled()
 
     asyncio.run(main())
@@ -128,7 +128,7 @@ def test_an_operation_is_given_up_although_its_loop_is_closed() -> None:
     loop = asyncio.new_event_loop()
     loop.run_until_complete(begin())
     assert operation.future is not None
-    # As a task does that waits for it.
+    # Add a callback, as a task that awaits the future would.
     operation.future.add_done_callback(lambda _: None)
     loop.close()
     with pytest.raises(RuntimeError, match="closed"):
@@ -166,7 +166,7 @@ def test_a_call_leaves_no_cycle_behind(profile: str) -> None:
                     await bucket.get("k")
                 except annulet.InvalidInput as error:
                     gone = weakref.ref(error)
-                # The loop has the future in its hands until this turn is over.
+                # The loop holds a reference to the future until this iteration ends.
                 await asyncio.sleep(0)
                 assert gone is not None and gone() is None
             finally:
@@ -193,7 +193,7 @@ def test_loops_that_come_and_go_leave_nothing_behind(profile: str) -> None:
 
     async def once() -> None:
         await bucket.get("coming and going")
-        # Under way when the loop is closed.
+        # Still in flight when the loop closes.
         asyncio.ensure_future(bucket.get("coming and going")).cancel()
 
     def thread(turns: int) -> None:
@@ -232,12 +232,12 @@ def test_a_page_of_a_scan_that_was_on_its_way_is_given_again(profile: str) -> No
             await bucket.multi_put({f"page/{number}": b"v" for number in range(50)})
             wanted = [key async for key in bucket.scan()]
             scan = bucket.scan(page_entries=7)
-            # What a task does that is cancelled between a page and its turn.
+            # Simulate a task that is cancelled after its page arrives but before it resumes.
             lost = await native(scan).next_page(0).begin()
             assert lost[0] == 1
             found = [await scan.__anext__()]
             assert found == [lost[1][0].key]
-            # Two consumers ask for the same page, and share what is in it.
+            # Two consumers request the same page, and split its entries between them.
             both = await asyncio.gather(*(take(scan) for _ in range(2)))
             found += both[0] + both[1]
             assert sorted(found) == sorted(wanted)
@@ -281,7 +281,7 @@ def test_many_calls_at_once_each_get_their_own_result(profile: str) -> None:
 
 
 class Counting(asyncio.SelectorEventLoop):
-    """Counts how often results wake it: each time is a byte."""
+    """Counts wakeups for results. Each wakeup is one byte on the file descriptor."""
 
     woken = 0
 
@@ -294,7 +294,7 @@ class Counting(asyncio.SelectorEventLoop):
 
 
 def keep_until_read(client: annulet.Client, count: int) -> None:
-    """Keeps the event loop from looking at results until so many reads are over."""
+    """Blocks the event loop until `count` reads have completed."""
     ends = time.monotonic() + 60
     while client.statistics()["reads"] < count:
         assert time.monotonic() < ends
@@ -309,12 +309,12 @@ def test_many_results_wake_their_loop_once(profile: str) -> None:
             bucket = client.bucket("plain")
             before = loop.woken
             calls = [asyncio.ensure_future(bucket.get(f"woken/{n}")) for n in range(200)]
-            # They are begun in one turn, and let run in the next.
+            # The calls are queued in one loop iteration and submitted in the next.
             await asyncio.sleep(0)
             await asyncio.sleep(0)
             keep_until_read(client, len(calls))
             await asyncio.gather(*calls)
-            # Whatever else one of them wakes the loop for comes before this.
+            # Any remaining wakeups for those calls arrive before this result.
             await bucket.get("woken")
             assert 0 < loop.woken - before < 20
 
@@ -350,7 +350,7 @@ def test_one_client_serves_loops_of_several_threads_and_loops_that_follow(profil
     assert not failed
 
     async def abandon() -> None:
-        # Its loop is closed before there is a result.
+        # The loop closes before the result arrives.
         task = asyncio.ensure_future(bucket.get("threads/0/0"))
         await asyncio.sleep(0)
         task.cancel()
@@ -418,7 +418,7 @@ def test_changes_and_merges_may_be_awaited(profile: str) -> None:
 
 def test_the_ring_may_change_under_a_client_that_works(scene: dict[str, Any]) -> None:
     def move() -> None:
-        # Far above what a busy machine needs, so that only what hangs takes so long.
+        # Generous enough for a busy machine, so that only a hang times out.
         subprocess.run(scene["move"], stdout=subprocess.DEVNULL, check=True, timeout=240)
 
     async def main() -> None:
@@ -434,7 +434,7 @@ def test_the_ring_may_change_under_a_client_that_works(scene: dict[str, Any]) ->
                 await strong.update(key[-2:], lambda old: (old or b"") + b"x")
                 written.add(key)
             await moving
-            # It has followed the change itself, what began to move for it, and what was moved.
+            # The client saw views for the ring change, and the rebalance's start and end.
             assert client.statistics()["views"] >= 3
             found = {one.key async for one in bucket.scan_entries() if one.value == one.key}
             assert found == written

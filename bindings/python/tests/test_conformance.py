@@ -1,4 +1,4 @@
-"""What every language's client does alike, case by case."""
+"""Runs each cross-language conformance case as a test."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def for_asyncio(scene: dict[str, Any]) -> Iterator[Run]:
 
 @pytest.fixture(scope="module")
 def blocking(scene: dict[str, Any]) -> Iterator[Run]:
-    # The server that the last case ends has been ended by the other client.
+    # The last case kills a server. The async run has killed its own, so this run uses the spare.
     spare = {
         kind: {**scene[kind], "doomed": scene[kind]["spare"]} for kind in ("profiles", "servers")
     }

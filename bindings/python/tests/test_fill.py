@@ -102,7 +102,7 @@ def test_failures_do_not_run_one_after_another(locks: str | None, clients: int) 
         if number == 10:
             all_began.set()
         await_misses(connected, 10)
-        # Other clients notice a turn only if it outlasts their poll of the lock.
+        # Other clients see that the lock is held only if it outlasts their poll interval.
         all_began.wait(0.5 if number < 5 else PATIENCE)
         raise LookupError(number < 5 or all_began.is_set())
 

@@ -1,4 +1,4 @@
-"""What only Python has. `mypy` checks the annotations here."""
+"""Python-only features of the API. `mypy` checks the annotations here."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Wrong types and odd values: an error of Python's or of Annulet's, and nothing else."""
+"""Wrong types and unusual values must raise only standard Python errors or Annulet errors."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ import annulet
 import annulet.sync
 import pytest
 
-# Each takes any object where it expects a certain one.
+# Typed as `Any`, so that it can be passed wherever a specific type is expected.
 Odd: Any = object()
-# For thousands of calls, far above what they take on a busy machine.
+# Timeout for thousands of calls, generous enough for a busy machine.
 PATIENCE = 120.0
 
 RELEASED = memoryview(b"released")
@@ -113,7 +113,7 @@ def test_everything_like_bytes_is_taken_and_times_of_every_kind(client: Any) -> 
     assert bucket.get("timed").expires_at == later.timestamp()
     bucket.put("timed", b"v", ttl=math.inf)
     assert bucket.get("timed").expires_at is None
-    # A value that is changed while it is on its way.
+    # Mutating a buffer must not affect the value that was written from it.
     changing = bytearray(b"a" * 100_000)
     bucket.put("changing", changing)
     changing[:] = b"b" * 100_000
@@ -124,12 +124,12 @@ def refuse(*_: object) -> None:
     raise ValueError("not today")
 
 
-# What raises an error of its own, whatever it is asked for.
+# Special methods that all raise `ValueError`.
 UNWILLING = dict.fromkeys(
     ("__getattr__", "__float__", "__index__", "__iter__", "__len__", "__call__"), refuse
 )
 
-# Nothing here changes when it is used, so that a seed repeats all.
+# Using these values does not change them, so a seed reproduces the whole run.
 ODD = [
     None, True, 0, 1, -1, 2**31, 2**63, 2**64, 2**200, 0.5, -0.5, -0.0, math.nan, math.inf,
     -math.inf, 1e308, "", "k", "ü", "\0", "\ud800", "x" * 5_000, "one", "r=9,w=9", b"", b"k",
@@ -160,7 +160,7 @@ REFUSED = object()
 
 
 def judged(given: Any, call: object) -> Any:
-    """What a call gave, or `REFUSED`. Anything else is a fault, a panic of the core too."""
+    """Returns the result, or `REFUSED` for an expected error. Fails on others, such as a panic."""
     refusals = (annulet.Error, TypeError, ValueError, OverflowError, AttributeError, BufferError)
     for one in given if isinstance(given, list) else [given]:
         is_refusal = isinstance(one, refusals) and not isinstance(one, annulet.Internal)
@@ -170,7 +170,7 @@ def judged(given: Any, call: object) -> Any:
 
 
 def tried(call: Any, *arguments: Any, **options: Any) -> Any:
-    """The same of a call that is made here, and blocks."""
+    """Makes a blocking call and checks its outcome with `judged`."""
     try:
         given = call(*arguments, **options)
         if isinstance(given, (annulet.sync.Scan, annulet.sync.Watch)):
@@ -182,7 +182,7 @@ def tried(call: Any, *arguments: Any, **options: Any) -> Any:
 
 
 async def awaited(call: Any, arguments: list[Any], options: dict[str, Any]) -> Any:
-    """What a call of the client for `asyncio` gives."""
+    """Makes an async call. For a scan or a watch, returns the first item."""
     given = call(*arguments, **options)
     if isinstance(given, (annulet.Scan, annulet.Watch)):
         return await anext(given, None)
@@ -191,16 +191,16 @@ async def awaited(call: Any, arguments: list[Any], options: dict[str, Any]) -> A
 
 @pytest.fixture
 def draw(capfd: pytest.CaptureFixture[str]) -> random.Random:
-    """Numbers that look random; `SEED` repeats them."""
+    """A seeded random generator. Set `SEED` to reproduce a run."""
     seed = int(os.environ.get("SEED") or random.randrange(2**32))
-    # Said at once, since what ends the interpreter says nothing more.
+    # Print the seed immediately, because an interpreter crash would lose captured output.
     with capfd.disabled():
         print(f"\nSEED={seed}", flush=True)
     return random.Random(seed)
 
 
 def odd_calls(client: Any, draw: random.Random) -> list[tuple[Any, list[Any], dict[str, Any]]]:
-    """Calls of everything that a client has, with odd arguments at random."""
+    """Generates calls to the client, session and bucket methods, with random unusual arguments."""
     session = client.session()
     buckets = [client.bucket(name) for name in ("plain", "strong", "carts")]
     buckets.append(buckets[0].cached(60, 1 << 20))
@@ -245,7 +245,7 @@ def test_odd_arguments_at_random_harm_no_event_loop(profile: str, draw: random.R
             calls = odd_calls(client, draw)
             refused = 0
             while calls:
-                # Several in one turn of the loop: what is begun there goes together.
+                # Calls that start in the same loop iteration are batched, so start several at once.
                 begun, calls = calls[:20], calls[20:]
                 results = await asyncio.gather(
                     *(awaited(*call) for call in begun), return_exceptions=True
@@ -264,7 +264,7 @@ def test_odd_arguments_at_random_harm_no_event_loop(profile: str, draw: random.R
 
 def test_each_setting_of_a_connection_may_be_odd(profile: str) -> None:
     refused = done = 0
-    # One at a time: of two, the first that is refused would hide the other.
+    # One bad setting at a time, because the first rejection would hide a second one.
     for name in SETTINGS:
         for odd in ODD:
             client = tried(annulet.sync.connect, **{"profile": profile, name: odd})

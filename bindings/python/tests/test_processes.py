@@ -1,4 +1,4 @@
-"""Forks, signals, too little memory, the end of the interpreter: each in a process of its own."""
+"""Forks, signals, memory exhaustion and interpreter shutdown, each in a subprocess."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 from servers import send
 
-# Far above what a busy machine needs, so that only what hangs takes so long.
+# Generous enough for a busy machine, so that only a hang times out.
 PATIENCE = 60
 
 
 def run(script: str, profile: str) -> str:
-    """Runs a script, which finds `servers` and `memory`, to its end and gives what it printed."""
+    """Runs a script, which may import `servers` and `memory`, and returns its stdout."""
     found = {"ANNULET_PROFILE": profile, "PYTHONPATH": str(Path(__file__).parent)}
     done = subprocess.run(
         [sys.executable, "-X", "faulthandler", "-c", textwrap.dedent(script)],
@@ -578,7 +578,7 @@ def interrupt(child: subprocess.Popen[str], process: int) -> None:
     try:
         child.stdin.write("\n")
         child.stdin.flush()
-        # An interrupt that comes before the call waits is an interrupt, too, but of the script.
+        # Let the call block first. An earlier SIGINT would interrupt the script, not the call.
         time.sleep(0.5)
         child.send_signal(signal.SIGINT)
         said, _ = child.communicate(timeout=PATIENCE)

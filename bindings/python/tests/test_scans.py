@@ -1,4 +1,4 @@
-"""Scans that are left in the middle, by either client."""
+"""Scans that are abandoned partway, with the async and the blocking client."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from annulet._calls import ScanCalls
 
 
 class Pages:
-    """The native side of a scan, which counts how often what was fetched ahead was let go of since
-    a page was asked for."""
+    """Wraps a native scan, and counts how often it dropped its prefetch since the last request."""
 
     def __init__(self, scan: Any) -> None:
         self.native = scan._native
@@ -49,7 +48,7 @@ def test_a_loop_that_is_left_lets_go_of_what_was_fetched_ahead(profile: str) -> 
                     found.append(key)
                     break
                 assert pages.left == 1
-                # It goes on where it was.
+                # The scan resumes where it stopped.
                 found += [key async for key in scan]
                 assert sorted(found) == sorted(wanted)
                 before = pages.left
@@ -74,7 +73,7 @@ def test_so_does_a_single_step_whether_it_gives_anything_or_is_cancelled(profile
             step.cancel()
             with pytest.raises(asyncio.CancelledError) as cancelled:
                 await step
-            # Also while the error is kept, which knows by its trace where it comes from.
+            # The prefetch is dropped even while the exception's traceback keeps the frame alive.
             assert cancelled.tb and pages.left == 1
 
     asyncio.run(main())
@@ -99,7 +98,7 @@ def test_so_does_a_loop_of_the_client_that_blocks(profile: str) -> None:
 
 
 class Looked(int):
-    """A page's number; while it is compared, other threads go on."""
+    """A page number whose comparison sleeps, which lets other threads run."""
 
     def __ne__(self, other: object) -> bool:
         differs = int(self) != other
@@ -119,7 +118,7 @@ def test_a_page_is_taken_once_however_threads_take_turns() -> None:
 
 
 class Snatched(deque[Any]):
-    """Another thread takes the last entry between a look and a grasp."""
+    """Simulates another thread taking the last entry between the emptiness check and the read."""
 
     def popleft(self) -> Any:
         self.clear()

@@ -1,4 +1,4 @@
-"""What is particular to FastAPI and Starlette. tests/sessions has the scenarios of all adapters."""
+"""Behavior specific to FastAPI and Starlette. tests/sessions has the shared adapter scenarios."""
 
 import asyncio
 import copy

@@ -1,4 +1,4 @@
-"""What is particular to the client that blocks."""
+"""Behavior specific to the blocking client."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_threads_may_share_a_scan(profile: str) -> None:
 
         threads = [threading.Thread(target=work) for _ in range(4)]
         interval = sys.getswitchinterval()
-        # So short that each of them is interrupted wherever it can be.
+        # Force a thread switch at every opportunity.
         sys.setswitchinterval(1e-6)
         try:
             for thread in threads:
@@ -58,7 +58,7 @@ def test_other_threads_go_on_while_a_call_waits(scene: dict[str, Any]) -> None:
         interval = sys.getswitchinterval()
         send(process, "STOP")
         try:
-            # So long that nobody interrupts the call: it lets go of the interpreter by itself.
+            # Disable preemption, so that this thread resumes only if the call releases the GIL.
             sys.setswitchinterval(60)
             waiting.start()
         finally:

@@ -1,4 +1,4 @@
-"""Gets and puts that tasks begin in one turn of their loop go together."""
+"""Gets and puts that start in the same event loop iteration are batched automatically."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_puts_of_one_turn_end_as_the_last_of_them(profile: str) -> None:
             bucket = client.bucket("plain")
 
             async def put(number: int) -> str:
-                # Long values, and those with other options, do not go with the rest.
+                # Large values, and puts with different options, are not batched with the rest.
                 value = (b"%d" % number).ljust(5_000 if number % 70 == 9 else 0)
                 ttl = 60 if number % 290 == 5 else None
                 return (await bucket.put("in one turn", value, ttl=ttl)).version

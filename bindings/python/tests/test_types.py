@@ -1,4 +1,4 @@
-"""The types that users see are those of what is there."""
+"""The type stubs match the implementation."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_the_stubs_and_the_tests_are_strictly_typed() -> None:
 
 def test_the_stubs_are_those_of_what_is_there(tmp_path: Path) -> None:
     allowed = tmp_path / "allowed"
-    # What the native module has for the package alone, and what Python adds to classes.
+    # Allow the package's private names, and the attributes that Python adds to classes.
     allowed.write_text(
         "annulet\\._annulet\\..*\nannulet\\._(calls|async)(\\..*)?\n.*\\.__(slots|hash|doc)__\n"
     )
