@@ -1,8 +1,9 @@
-// The same classes for `import`, so that both ways of loading share one set of connections. Not by
-// `import`: where the native module is missing, Node would end a program that catches that.
+// Re-exports the CommonJS classes, so that `import` and `require` share one set of connections. It
+// uses `require`: with `import`, a missing native module would make Node exit even if the
+// application catches the error.
 import { createRequire } from 'node:module'
 
-// Under this name, which is followed by what copies only the files that a program needs.
+// Keep the name `require`: bundlers and file tracers recognize only that name.
 const require = createRequire(import.meta.url)
 
 export const {

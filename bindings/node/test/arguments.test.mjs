@@ -1,4 +1,4 @@
-// Wrong types and odd values: a TypeError or one of Annulet's errors, and nothing else.
+// Wrong types and unusual values must throw only a TypeError or an Annulet error.
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -23,7 +23,7 @@ before(async () => {
 })
 after(() => client.close())
 
-/** A date that tells no time. */
+/** A `Date` whose `getTime` does not return a number. */
 class NoDate extends Date {
   getTime() {
     return 'soon'
@@ -125,7 +125,7 @@ test('everything of bytes is taken', async () => {
   assert.ok((await bucket.get('long')).value.equals(long))
   await bucket.put('dated', Buffer.from('v'), { expiresAtMs: new Date('2100-01-01') })
   assert.equal((await bucket.get('dated')).expiresAtMs, Date.parse('2100-01-01'))
-  // A value that is changed while it is on its way.
+  // Mutating a buffer must not affect a write that is in flight.
   const changing = Buffer.alloc(100_000, 'a')
   const put = bucket.put('changing', changing)
   changing.fill('b')
@@ -133,7 +133,7 @@ test('everything of bytes is taken', async () => {
   assert.ok((await bucket.get('changing')).value.equals(Buffer.alloc(100_000, 'a')))
 })
 
-/** Bytes whose memory is another thread's now, and bytes whose memory became shorter. */
+/** Returns a view of a detached buffer, and an out-of-bounds view of a buffer that has shrunk. */
 function gone() {
   const transferred = new Uint8Array(8)
   structuredClone(transferred, { transfer: [transferred.buffer] })
@@ -216,12 +216,12 @@ test('text that has no UTF-8 is refused wherever text goes in', async () => {
       await assert.rejects(() => call(half), refused, `${call}`)
     }
   }
-  // Both halves are a character like any other.
+  // A complete surrogate pair is valid.
   await bucket.put('\ud83d\ude00', stored)
   assert.equal((await bucket.get(Buffer.from('f09f9880', 'hex'))).value.toString(), 'v')
 })
 
-/** Numbers that look random, the same for the same seed (mulberry32). */
+/** A seeded pseudorandom generator (mulberry32). */
 function draws(seed) {
   return (below) => {
     seed = (seed + 0x6d2b79f5) | 0
@@ -231,7 +231,7 @@ function draws(seed) {
   }
 }
 
-/** What arguments throw themselves, which is their user's business. */
+/** Thrown by the arguments themselves, so a call may propagate it. */
 const THROWN = new Error('thrown by an argument')
 const fail = () => {
   throw THROWN
@@ -240,7 +240,7 @@ const revocable = Proxy.revocable({}, {})
 revocable.revoke()
 const resizable = new ArrayBuffer(1, { maxByteLength: 2 })
 
-// Nothing here changes when it is used, so that a seed repeats all.
+// Using these values does not change them, so a seed reproduces the whole run.
 const ODD = [
   undefined, null, true, 0, -0, 1, -1, 2 ** 31, 2 ** 32, 2 ** 53, 0.5, NaN, Infinity, -Infinity,
   1e308, 10n, '', 'k', 'ü', '\0', '\ud800', 'x'.repeat(5_000), 'one', 'r=9,w=9', new String('k'),
@@ -270,7 +270,7 @@ const POLICIES = [
 ]
 const REFUSED = Symbol('refused')
 
-/** What a call gives, or `REFUSED`. Anything else is a fault, a panic of the core too. */
+/** Returns the result, or `REFUSED` for an expected error. Fails on others, such as a panic. */
 async function tried(about, call) {
   const isFault = (error) => error instanceof AnnuletError && error.code === 'Internal'
   let given
@@ -292,7 +292,7 @@ async function tried(about, call) {
 
 test('odd arguments at random harm nobody', { timeout: 120_000 }, async () => {
   const seed = Number(process.env.SEED || Math.floor(Math.random() * 2 ** 31))
-  // Said at once, since what ends the process says nothing more: `SEED` repeats the calls.
+  // Print the seed first, in case the process crashes. Set `SEED` to reproduce a run.
   console.log(`SEED=${seed}`)
   const draw = draws(seed)
   const session = client.session()
@@ -316,7 +316,7 @@ test('odd arguments at random harm nobody', { timeout: 120_000 }, async () => {
   }
   let refused = 0
   for (let turn = 0; turn < 200; turn++) {
-    // Several in one turn of the event loop: what is begun there goes together.
+    // Calls that start in the same tick are batched, so start several at once.
     const results = await Promise.all(Array.from({ length: 20 }, begun))
     refused += results.filter((result) => result === REFUSED).length
   }
@@ -327,7 +327,7 @@ test('odd arguments at random harm nobody', { timeout: 120_000 }, async () => {
 
 test('each setting of a connection may be odd', async () => {
   let [refused, done] = [0, 0]
-  // One at a time: of two, the first that is refused would hide the other.
+  // One bad setting at a time, because the first rejection would hide a second one.
   for (const name of SETTINGS) {
     for (const [at, odd] of ODD.entries()) {
       const about = `${name}, value ${at}`

@@ -1,4 +1,4 @@
-// What is particular to Node: promises, aborting, workers, the end of the process, odd arguments.
+// Behavior specific to Node: promises, abort signals, workers, process exit and unusual arguments.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -51,8 +51,8 @@ test('a call that is aborted stops, and the client goes on', async () => {
 })
 
 test('what an aborted call has begun ends with it', async () => {
-  // Its promise is settled either way, but what it has begun would keep the process alive: for more
-  // than ten seconds, which a server that was connected has to give a sign of life.
+  // The promise settles either way. But an operation that was not cancelled would keep the process
+  // alive for over ten seconds, the time that a connected server has to show that it is alive.
   try {
     const said = await runScript(
       `
@@ -112,7 +112,7 @@ test('calls may share a signal, and begin others when they are settled', async (
   const calls = Array.from({ length: 50 }, () => bucket.get('shared', { signal }))
   for (const entry of await Promise.all(calls)) assert.equal(entry.value.toString(), 'v')
   assert.equal(warned.mock.callCount(), 0)
-  // A signal whose listeners cannot be taken off harms its own call only.
+  // A signal whose `removeEventListener` throws affects only its own call.
   const odd = new AbortController().signal
   odd.removeEventListener = () => {
     throw new Error('odd')
@@ -122,7 +122,7 @@ test('calls may share a signal, and begin others when they are settled', async (
     ...Array.from({ length: 20 }, () => bucket.get('shared')),
   ])
   assert.equal(results.filter(({ status }) => status === 'fulfilled').length, 20)
-  // Aborted by what the call was given.
+  // The call's own argument aborts the signal while it is being read.
   const keys = {
     *[Symbol.iterator]() {
       controller.abort(new Error('by its keys'))
@@ -182,7 +182,7 @@ test('gets that follow one another cross over together, so many at a time', asyn
 test('a get that is aborted before it has crossed over is not sent', async () => {
   const own = await connect({ profile })
   const [bucket, early] = [own.bucket('plain'), new AbortController()]
-  // Only one: giving it up lets others of its turn run at once.
+  // Only one call, because aborting it immediately submits any others from the same tick.
   const call = bucket.get('never', { signal: early.signal })
   early.abort()
   await assert.rejects(call, { name: 'AbortError' })
@@ -193,7 +193,7 @@ test('a get that is aborted before it has crossed over is not sent', async () =>
 
 test('puts that are begun in one turn end as the last of them', async () => {
   const bucket = client.bucket('plain')
-  // Long values, and those with other options, do not go with the rest.
+  // Large values, and puts with different options, are not batched with the rest.
   const value = (number) => Buffer.from(String(number).padEnd(number % 70 === 9 ? 5_000 : 0))
   const options = (number) => ({ timeoutMs: 30_000, ttlMs: number % 290 === 5 ? 60_000 : undefined })
   const put = (_, number) => bucket.put('in turn', value(number), options(number))
@@ -211,7 +211,7 @@ test('of calls that go together one is aborted without the others', async () => 
     let calls
     await whileStopped(async () => {
       calls = [undefined, early.signal, late.signal].map((signal, number) => [
-        // It comes first: the first call that is aborted lets all others go.
+        // The put comes first, because the first aborted call submits all the others.
         bucket.put(`kept ${number}`, Buffer.from('v'), { timeoutMs: 60_000, signal }),
         bucket.get('kept', { timeoutMs: 60_000, signal }),
       ])
@@ -260,12 +260,12 @@ test('many results wake their thread once', async (t) => {
   const take = t.mock.method(native.Port.prototype, 'take')
   const patient = { timeoutMs: 30_000 }
   const calls = Array.from({ length: 200 }, (_, n) => bucket.get(`woken/${n}`, patient))
-  // They are let run when this turn is over, and the thread looks at none before all are done.
+  // The calls are submitted at the end of this tick. Then block the thread until all complete.
   await null
   const ends = performance.now() + 60_000
   while (own.statistics().reads < calls.length) assert.ok(performance.now() < ends)
   await Promise.all(calls)
-  // Whatever else one of them wakes the thread for comes before this.
+  // Any remaining wakeups for those calls arrive before this result.
   await bucket.get('woken', patient)
   assert.ok(take.mock.callCount() < 20, `${take.mock.callCount()}`)
   await own.close()
@@ -278,7 +278,7 @@ test('values of any length arrive whole, although short ones share their memory'
   for (const written of await bucket.multiPut(stored)) assert.ok(written.version)
   const found = await bucket.multiGet(stored.map(([key]) => key))
   stored.forEach(([, value], at) => assert.ok(found[at].value.equals(value)))
-  // Whoever changes one changes no other.
+  // Mutating one value must not affect another.
   for (const { value } of found) value.fill('x')
   const again = await Promise.all(stored.map(([key]) => bucket.get(key)))
   again[1].value.fill('x')
@@ -375,7 +375,7 @@ test('the ring may change under a client that works', async () => {
     }
   }
   await Promise.all([work(), move().finally(() => (isOver = true))])
-  // It has followed the change itself, what began to move for it, and what was moved.
+  // The client saw views for the ring change, and the rebalance's start and end.
   assert.ok(own.statistics().views >= 3)
   const found = []
   for await (const { key, value } of bucket.scanEntries()) {

@@ -1,4 +1,4 @@
-// Runs the cases that all languages have in common.
+// Runs the cross-language conformance cases.
 
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -9,14 +9,14 @@ import { sendOrRelay } from './scene.mjs'
 const POLLS_MAX = 1_200
 const POLL_MS = 100
 
-/** Bytes as a case writes them. */
+/** Decodes a case's byte string: text, hex or a repeated pattern. */
 function written(value) {
   if (typeof value === 'string') return Buffer.from(value)
   if (value.hex !== undefined) return Buffer.from(value.hex, 'hex')
   return Buffer.from(value.repeat.repeat(value.times))
 }
 
-/** Elements of a set as a case writes them: one by one, or as all numbers below one. */
+/** Decodes a case's set elements: a list, or `{"numbers": n}` for 0 to n - 1. */
 function elements(all) {
   if (Array.isArray(all)) return all.map(written)
   return Array.from({ length: all.numbers }, (_, number) => Buffer.from(`${number}`))
@@ -47,7 +47,7 @@ function isExpected(runner, name, wanted, found) {
   return wanted === found
 }
 
-/** A part of what is shown, in the terms of the cases. */
+/** Returns a field of a result, by the name that the cases use. */
 function item(shown, name) {
   if (name === 'expires') return shown.expiresAtMs !== null
   if (name === 'says') return shown.message
@@ -132,13 +132,13 @@ class Runner {
     }
   }
 
-  /** What was saved under the name that the field gives, or what the field is itself. */
+  /** Returns a step's field, resolving `$name` to the value that an earlier step saved. */
   given(step, field) {
     const value = step[field]
     return value?.startsWith?.('$') ? this.saved.get(value.slice(1)) : value
   }
 
-  /** A value or a token, or the one that an earlier step has saved. */
+  /** Returns a value or token as bytes, either literal or saved by an earlier step. */
   stored(step, field) {
     const value = this.given(step, field)
     return value === undefined || Buffer.isBuffer(value) ? value : written(value)
@@ -153,7 +153,7 @@ class Runner {
     return step.exact ? bytes : Buffer.concat([Buffer.from(`${this.run}/${this.case}/`), bytes])
   }
 
-  /** Keys and values as a case writes them: one by one, or all numbers below one. */
+  /** Decodes a step's entries: a list of pairs, or `{"numbers": n}` for 0 to n - 1. */
   entries(step) {
     const { numbers } = step.entries
     const below = (_, number) => [`${number}`, `${number}`]
@@ -161,7 +161,7 @@ class Runner {
     return pairs.map(([key, value]) => [this.key(step, key), written(value)])
   }
 
-  /** The options of these names that the step has. */
+  /** Collects the named options that the step sets, with camelCase keys. */
   options(step, ...names) {
     const given = {}
     for (const name of names) {

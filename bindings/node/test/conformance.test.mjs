@@ -1,4 +1,4 @@
-// What every language's client does alike, case by case.
+// Runs each cross-language conformance case as a test.
 
 import { after, test } from 'node:test'
 import { testCases } from './conformance.mjs'

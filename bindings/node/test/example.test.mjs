@@ -1,4 +1,4 @@
-// What the README shows runs. test/adapters has the parts that need a framework.
+// Runs the README's examples. test/adapters has the ones that need a framework.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ test('what the README shows runs', async () => {
   const shown = [...text.matchAll(/```js\n(.*?)```/gs)].map(([, part]) => part)
   const [program, ...parts] = shown.filter((part) => !part.includes("from 'annulet/"))
   assert.match(await runScript(program, profile), /^Ada Lovelace /)
-  // The others go on where a client is connected.
+  // The other examples are fragments that assume a connected client.
   const [first] = program.split('\n')
   await runScript([first, 'const client = await connect()', ...parts].join('\n'), profile)
 })

@@ -17,13 +17,14 @@ test('whoever has no native module is told where one comes from', async () => {
       profile,
     )
   assert.match(await said('platform', 'sunos'), /needs Linux, macOS or Windows, not sunos-/)
-  // A file: of the packages' names the registry has none, and anybody may take them.
+  // The message names a file, because the package names are unregistered and anyone could claim
+  // them.
   assert.match(await said('arch', 'mips'), /no native module .* install annulet-\w+-mips\S*\.tgz /)
 })
 
 test('what copies only the files that a program needs finds the native module', () => {
   const source = (name) => files.readFileSync(new URL(`../${name}`, import.meta.url), 'utf8')
-  // Such tools follow names that are written out, and of what `createRequire` gives only `require`.
+  // Bundlers and file tracers follow only string literals passed to a function named `require`.
   assert.match(source('index.mjs'), /^const require = createRequire\(import\.meta\.url\)$/m)
   assert.match(source('index.mjs'), / = require\('\.\/index\.cjs'\)$/m)
   const branches = /name === '(.+)'\) module\.exports = require\('annulet-(.+)'\)$/gm

@@ -1,4 +1,4 @@
-// What is particular to Node in counters, locks, text and JSON.
+// Node-specific behavior of counters, locks, text and JSON.
 
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'

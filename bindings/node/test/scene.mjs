@@ -11,13 +11,13 @@ export const cases = JSON.parse(readFileSync(scene.cases, 'utf8')).cases
 export const profile = scene.profiles.main
 
 /**
- * Sends a signal; a process that is to stop has stopped when this returns. The system stops its
- * threads one after the other, each where it is in a moment.
+ * Sends a signal. For SIGSTOP, waits until every thread of the process has stopped, because the
+ * kernel stops the threads asynchronously.
  */
 export function send(process_, name) {
   process.kill(process_, `SIG${name}`)
   const threads = `/proc/${process_}/task`
-  // Behind the name, which may have anything in it.
+  // The state follows the command name, which may contain spaces and parentheses.
   const state = (thread) => readFileSync(`${threads}/${thread}/stat`, 'utf8').split(') ').at(-1)[0]
   while (name === 'STOP' && !readdirSync(threads).every((thread) => state(thread) === 'T'));
 }
@@ -31,7 +31,7 @@ export async function sendOrRelay(process_, name) {
   relay.destroy()
 }
 
-/** Does something while the server that is by itself does not answer. */
+/** Runs `act` while the server of the single-node cluster is paused. */
 export async function whileStopped(act) {
   send(scene.servers.lonely, 'STOP')
   try {
@@ -41,14 +41,14 @@ export async function whileStopped(act) {
   }
 }
 
-/** Changes the ring of cluster `moving`, until nothing moves there any more. */
+/** Changes the ring of cluster `moving`, and waits for the rebalance to finish. */
 export async function move() {
   const [program, ...args] = scene.move
-  // Far above what a busy machine needs, so that only what hangs takes so long.
+  // Generous enough for a busy machine, so that only a hang times out.
   await promisify(execFile)(program, args, { timeout: 240_000 })
 }
 
-/** Runs a module to its end, which must be a good one, and gives what it printed. */
+/** Runs an ES module in a subprocess, which must exit successfully, and returns its stdout. */
 export async function runScript(script, profile) {
   const { stdout } = await promisify(execFile)(
     process.execPath,
@@ -56,7 +56,7 @@ export async function runScript(script, profile) {
     {
       cwd: import.meta.dirname ?? new URL('.', import.meta.url).pathname,
       env: { ...process.env, ANNULET_PROFILE: profile },
-      // Far above what a busy machine needs, so that only what hangs takes so long.
+      // Generous enough for a busy machine, so that only a hang times out.
       timeout: 60_000,
     },
   )

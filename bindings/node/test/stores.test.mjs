@@ -232,7 +232,7 @@ for (const bucket of ['plain', 'strong']) {
   })
 
   test(`a slow save in bucket ${bucket} wins, but restores no removed value`, async () => {
-    // As loaded, as saved meanwhile, as the slow request has it, and the result.
+    // Columns: loaded session, concurrent save, slow save, result (null if it is the slow save).
     const cases = [
       [{ a: 1 }, {}, { a: 1, b: 1 }, { b: 1 }],
       [{ a: 1 }, { a: null }, { a: 2 }, { a: null }],

@@ -1,4 +1,4 @@
-// What the types say is there, and nothing else is.
+// The runtime API matches the type declarations exactly.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { profile } from './scene.mjs'
 const read = (name) => readFileSync(new URL(`../${name}`, import.meta.url), 'utf8')
 const types = read('index.d.ts')
 
-/** The options of each interface, its parents' among them. */
+/** The options of each interface, including inherited ones. */
 const interfaces = new Map()
 const declarations = /export interface (\w+)(?: extends ([\w, ]+))? {([^}]*)}/g
 for (const [, name, parents = '', body] of types.matchAll(declarations)) {
@@ -30,7 +30,7 @@ function declared(name) {
   return methods
 }
 
-/** What comes before the options. */
+/** The positional arguments that precede each method's options. */
 const BEFORE = {
   buckets: [],
   clear: [],
@@ -72,7 +72,7 @@ test('classes have the methods that their types have, and no others', () => {
 
 test('methods take the options that their types have, and no others', async () => {
   let checked = 0
-  // The refusal of an option that there is not names those that there are.
+  // The error for an unknown option lists the valid options.
   const compare = async (name, type, call) => {
     const error = await call({ nothing: 1 }).catch((error) => error)
     assert.ok(error instanceof TypeError, `${name}: ${error}`)

@@ -1,4 +1,4 @@
-// The same as a module sees it: `import` has a file of types of its own.
+// Checks the types from an ES module, because `import` has its own declaration file.
 
 import { connect } from 'annulet'
 import type { Entry } from 'annulet'

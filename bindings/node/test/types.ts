@@ -1,4 +1,4 @@
-// What users write, as the compiler sees it; `tsc` checks it, nothing runs it.
+// Typical usage of the API. `tsc` checks this file, and nothing runs it.
 
 import { AnnuletError, connect, counterAdd, counterTotal, setElements, setOf } from 'annulet'
 import type { Bucket, BucketMoveStatus, Client, Entry, Written } from 'annulet'

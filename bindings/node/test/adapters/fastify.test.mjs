@@ -1,4 +1,4 @@
-// What is particular to Fastify. tests/sessions has the scenarios of all session adapters.
+// Behavior specific to Fastify. tests/sessions has the scenarios of all session adapters.
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
