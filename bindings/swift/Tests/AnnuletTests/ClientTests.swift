@@ -1,4 +1,4 @@
-// What is particular to Swift: cancellation, many tasks, actors, sequences.
+// Behavior specific to Swift: cancellation, concurrent tasks, actors and sequences.
 
 import Annulet
 import Foundation
@@ -86,7 +86,7 @@ private func withClient<Value: Sendable>(
 private actor Tally {
     private var calls = 0
 
-    /// Changes a value by what only this actor may touch.
+    /// Updates a value with a closure that accesses actor-isolated state.
     func add(to bucket: Bucket) async throws -> Int {
         try await bucket.update("swift-sum", timeout: .seconds(60)) { old in
             calls += 1
@@ -173,7 +173,7 @@ private actor Tally {
         for _ in 0..<50 { _ = try await iterator.next() }
         #expect(exact.isOver && exact.cursor == nil)
 
-        // What is wrong with a scan is told where it is waited for.
+        // An invalid scan throws when it is iterated, not when it is created.
         let wrong = await failure { for try await _ in bucket.scan(pageEntries: 0) {} }
         #expect(wrong?.kind == .invalidInput)
         try await client.deleteBucket(name)
@@ -194,7 +194,7 @@ private actor Tally {
                 var iterator = scan.makeAsyncIterator()
                 return try await iterator.next()
             }
-            // Now and then before its page has come, which nobody has taken then.
+            // Some tasks are cancelled before their page arrives. That page must not be lost.
             if cancelled < 200 && Bool.random() { task.cancel() }
             do {
                 if let key = try await task.value { found.append(key) }
@@ -215,7 +215,7 @@ private actor Tally {
         let began = ContinuousClock.now
         let moves = try Scene.move()
         while moves.isRunning {
-            // Far above what a busy machine needs, so that only what hangs takes so long.
+            // Generous enough for a busy machine, so that only a hang times out.
             try #require(ContinuousClock.now - began < .seconds(240))
             let key = bytes("\(written.count)")
             try await bucket.put(key, key)
@@ -225,7 +225,7 @@ private actor Tally {
             written.insert(key)
         }
         #expect(moves.terminationStatus == 0)
-        // It has followed the change itself, what began to move for it, and what was moved.
+        // The client saw views for the ring change, and the rebalance's start and end.
         let views = try client.statistics()["views"] ?? 0
         #expect(views >= 3)
         var found: Set<Data> = []

@@ -1,6 +1,6 @@
 import Testing
 
-/// A case that all languages have in common.
+/// A cross-language conformance case.
 struct Case: Sendable, CustomTestStringConvertible {
     let number: Int
     let name: String
@@ -25,7 +25,7 @@ struct Case: Sendable, CustomTestStringConvertible {
 
 private let runner = Runner()
 
-/// What every language's client does alike, case by case, one after the other.
+/// Runs the conformance cases serially.
 @Test("What every language does", .serialized, arguments: try Case.all())
 func whatEveryLanguageDoes(of: Case) async throws {
     try await runner.run(of.number, of.steps)

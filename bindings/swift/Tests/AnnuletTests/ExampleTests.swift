@@ -5,7 +5,7 @@ import Testing
     import FoundationNetworking
 #endif
 
-/// The example does what it says, by real HTTP.
+/// Tests the example app over real HTTP.
 @Test func sessionsOfAWebAppOutliveAServerOfIt() async throws {
     var visitor = Visitor()
     let first = try App()

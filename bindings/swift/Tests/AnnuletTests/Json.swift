@@ -1,4 +1,4 @@
-/// A value of JSON.
+/// A JSON value.
 enum Json: Decodable, Sendable, Equatable {
     case null
     case flag(Bool)

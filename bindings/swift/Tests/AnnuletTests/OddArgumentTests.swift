@@ -2,7 +2,7 @@ import Annulet
 import Foundation
 import Testing
 
-/// Numbers that look random, the same for the same seed (SplitMix64).
+/// A seeded pseudorandom generator (SplitMix64).
 private struct Draws: RandomNumberGenerator {
     var seed: UInt64
 
@@ -22,7 +22,7 @@ private let texts = [
     "", "k", "ü", "\u{0}", "🗝️", "one", "r=9,w=9", "r=-1,w=0", "quorum ", "strong",
     String(repeating: "x", count: 5_000),
 ]
-/// Bytes that are no text, as many as a key may have, and parts of others, which begin at no 0.
+/// Invalid UTF-8, a key of maximum length, and slices whose start index is not 0.
 private let raw: [Data] = [
     Data([0xff, 0x00]), Data(count: 4_096), bytes("a key").dropFirst(2), bytes("k").dropFirst(),
 ]
@@ -38,11 +38,11 @@ private let dates: [Date?] = [
 private let numbers: [Int?] = [nil, 0, 1, -1, 7, 255, 256, 1 << 32, .max, .min]
 /// The bucket whose settings the random calls change.
 private let ownBucket = "swift-odd"
-/// More bytes than a call takes. Only the first of them are there: who refuses them has counted
-/// them, and not looked at them.
+/// An oversized value that claims 3 GiB but has only 4 KiB allocated. A call must reject it by its
+/// length, without reading it.
 private let tooMany = Data(bytesNoCopy: calloc(1, 4_096), count: 3 << 30, deallocator: .none)
 
-/// Whether a call was done. One of Annulet's errors is no fault, unless it says that it is one.
+/// Returns whether a call succeeded. Records an issue for an internal or non-Annulet error.
 private func isDone(_ about: String, _ call: () async throws -> Void) async -> Bool {
     do {
         try await call()
@@ -59,7 +59,7 @@ private func isDone(_ about: String, _ call: () async throws -> Void) async -> B
 func oddArgumentsAtRandomHarmNobody() async throws {
     let given = ProcessInfo.processInfo.environment["SEED"].flatMap { UInt64($0) }
     let seed = given ?? UInt64.random(in: 0...UInt64.max)
-    // Said at once, since what ends the program says nothing more: `SEED` repeats the calls.
+    // Print the seed first, in case the process crashes. Set `SEED` to reproduce a run.
     FileHandle.standardError.write(bytes("SEED=\(seed)\n"))
     var draws = Draws(seed: seed)
     let client = try await connect(profile: Scene.profile("main"))
@@ -151,7 +151,7 @@ private struct Odd {
         stale = Bool.random(using: &draws)
     }
 
-    /// Gives these bytes wherever it gives any, and no options.
+    /// Uses `bytes` as both the key and the value, with no options.
     init(_ bytes: Data) {
         key = bytes
         value = bytes
@@ -212,13 +212,12 @@ private struct Odd {
     }
 }
 
-/// Throws what is a fault of Annulet's own: it stands in the result of its key.
+/// Throws the first internal error among a batch's per-key results.
 private func expectSound<Value>(_ each: [Result<Value, AnnuletError>]) throws {
     for case .failure(let error) in each where error.kind == .internal { throw error }
 }
 
-/// Settings of a connection, of which one is odd: of two, the first that is refused would hide the
-/// other.
+/// Connection settings with one unusual value, because the first rejection would hide a second.
 private struct Settings {
     var profile = Scene.profile("main")
     var timeout: Duration?
@@ -248,7 +247,7 @@ private struct Settings {
     }
 }
 
-/// What is asked of a new bucket, of which one thing is odd.
+/// Settings for a new bucket, with one unusual value.
 private struct Policy {
     var name: String?
     var mode: Mode?

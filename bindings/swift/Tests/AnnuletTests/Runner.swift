@@ -1,7 +1,7 @@
 import Annulet
 import Foundation
 
-/// Runs the cases that all languages have in common. They share a client.
+/// Runs the cross-language conformance cases, which share a client.
 actor Runner {
     private static let run = "swift"
     /// A step with `until` polls for that phase, for at least two minutes.
@@ -112,7 +112,7 @@ actor Runner {
         }
     }
 
-    // MARK: What steps say
+    // MARK: Parsing steps
 
     private func text(_ value: Json?) throws -> String {
         guard let text = value?.text else {
@@ -139,7 +139,7 @@ actor Runner {
         return self.key(step, key)
     }
 
-    /// A value or a token, or the one that an earlier step has saved.
+    /// Returns a value or token as bytes, either literal or saved by an earlier step.
     private func value(_ step: Json, _ field: String = "value") -> Data? {
         if case .bytes(let saved) = given(step, field) { return saved }
         return step[field].map(written)
@@ -150,7 +150,7 @@ actor Runner {
         return value
     }
 
-    /// What was saved under the name that the field gives, or what the field is itself.
+    /// Returns a step's field, resolving `$name` to the value that an earlier step saved.
     private func given(_ step: Json, _ field: String) -> Part {
         guard let text = step[field]?.text else { return .null }
         return text.hasPrefix("$") ? saved[String(text.dropFirst())] ?? .null : .text(text)
@@ -185,7 +185,7 @@ actor Runner {
         step[field]?.text.map(Level.init(rawValue:))
     }
 
-    // MARK: What steps do
+    // MARK: Running steps
 
     private func connect(_ step: Json) async throws -> Client {
         let setting = { (value: Json?) in value?.text.map(Scene.withSettings) }
@@ -492,7 +492,7 @@ actor Runner {
         }
     }
 
-    /// What only strong buckets do.
+    /// Operations that only strong buckets support.
     private func actOnStrong(
         _ action: String, _ step: Json, _ bucket: Bucket
     ) async throws -> Shown {
@@ -536,7 +536,7 @@ actor Runner {
         (step["keys"]?.list ?? []).map { key(step, $0) }
     }
 
-    /// Keys and values as a case writes them: one by one, or all numbers below one.
+    /// Decodes a step's entries: a list of pairs, or `{"numbers": n}` for 0 to n - 1.
     private func pairs(_ step: Json) -> [(Data, Data)] {
         if let end = step["entries"]?["numbers"]?.number {
             return (0..<Int(end)).map { (key(step, .text("\($0)")), bytes("\($0)")) }
@@ -612,7 +612,7 @@ private func sorted(_ values: [Data]) -> [Data] {
     values.sorted { $0.lexicographicallyPrecedes($1) }
 }
 
-/// Bytes as a case writes them.
+/// Decodes a case's byte string: text, hex or a repeated pattern.
 private func written(_ value: Json) -> Data {
     if let hex = value["hex"]?.text {
         var digits = Substring(hex)
@@ -629,7 +629,7 @@ private func written(_ value: Json) -> Data {
     return bytes(value.text ?? "")
 }
 
-/// Elements of a set as a case writes them: one by one, or as all numbers below one.
+/// Decodes a step's set elements: a list, or `{"numbers": n}` for 0 to n - 1.
 private func elements(_ step: Json) -> Set<Data> {
     if let end = step["elements"]?["numbers"]?.number {
         return Set((0..<Int(end)).map { bytes("\($0)") })

@@ -30,7 +30,7 @@ struct Scene: Decodable {
         current.settings.reduce(text) { $0.replacingOccurrences(of: "{\($1.key)}", with: $1.value) }
     }
 
-    /// Changes the ring of cluster `moving`: the process ends when nothing moves there any more.
+    /// Changes the ring of cluster `moving`. The process exits when the rebalance has finished.
     static func move() throws -> Process {
         let process = Process()
         process.executableURL = URL(fileURLWithPath: current.move[0])
@@ -40,8 +40,8 @@ struct Scene: Decodable {
         return process
     }
 
-    /// Sends a signal; a server that is to stop has stopped when this returns. The system stops its
-    /// threads one after the other, each where it is in a moment.
+    /// Sends a signal. For SIGSTOP, waits until every thread of the server has stopped, because the
+    /// kernel stops the threads asynchronously.
     static func send(_ signal: Int32, to server: String) {
         guard let process = current.servers[server] else { fatalError("no server \(server)") }
         kill(process, signal)
@@ -54,7 +54,7 @@ struct Scene: Decodable {
         return all.allSatisfy { thread in
             let file = "\(threads)/\(thread)/stat"
             let state = try? String(contentsOfFile: file, encoding: .utf8)
-            // Behind the name, which may have anything in it.
+            // The state follows the command name, which may contain spaces and parentheses.
             return state?.components(separatedBy: ") ").last?.first == "T"
         }
     }

@@ -1,7 +1,7 @@
 import Annulet
 import Foundation
 
-/// What a step of a case gave.
+/// The result of a conformance step.
 enum Shown {
     case nothing
     case flag(Bool)
@@ -15,7 +15,7 @@ enum Shown {
     case failed(AnnuletError)
     case each([Shown])
 
-    /// A part of it, in the terms of the cases.
+    /// Returns a field of the result, by the name that the cases use.
     func part(_ name: String) throws -> Part {
         let parts: [String: Part] =
             switch self {
@@ -33,7 +33,7 @@ enum Shown {
     }
 }
 
-/// A part of what a step gave.
+/// A field of a step's result.
 enum Part: Equatable {
     case null
     case flag(Bool)
