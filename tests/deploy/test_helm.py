@@ -373,7 +373,9 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
     assert member_ids(kubelet.exec(*wait_arguments(3))) == ids
 
     template = kubelet.manifests["StatefulSet"]["spec"]["template"]
-    kubelet.manifests = render({"replicas": 5, "foundAtInstall": True, "settings": {"limits": SMALL_DISK}})
+    kubelet.manifests = render(
+        {"replicas": 5, "foundAtInstall": True, "settings": {"limits": SMALL_DISK}}
+    )
     assert kubelet.manifests["StatefulSet"]["spec"]["template"] == template, "pods would restart"
     kubelet.start(3, 4)
     kubelet.await_ready(3, 4)

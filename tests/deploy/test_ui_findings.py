@@ -22,7 +22,9 @@ def check_agreement(cluster, page, expect, problem):
     text = wait_for(problem, line)
     wait_for("the summary", lambda: line("--summary") == text)
     for flag in ("--all", "--summary"):
-        done = cluster.build.run("cluster", "status", "--check", flag, profile=cluster.profile, code=1)
+        done = cluster.build.run(
+            "cluster", "status", "--check", flag, profile=cluster.profile, code=1
+        )
         assert text in done.stdout.splitlines()
     expect(page.locator("#problems")).to_contain_text(text.replace("`", ""))
     return text
@@ -48,7 +50,9 @@ def test_clock_skew_degrades_the_cluster_until_the_clock_is_right(current, tmp_p
 
 def test_a_full_disk_is_shown_with_its_remedy(current, tmp_path, page, expect):
     with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
-        substitute(cluster.config(2), r"disk_reserve_bytes = \d+", f"disk_reserve_bytes = {1 << 50}")
+        substitute(
+            cluster.config(2), r"disk_reserve_bytes = \d+", f"disk_reserve_bytes = {1 << 50}"
+        )
         cluster.start(*NODES)
         with dashboard(cluster) as (_, link):
             page.goto(link)
@@ -90,7 +94,9 @@ def test_regions_show_their_rings_and_their_lag(current, tmp_path, page, expect)
         with dashboard(cluster) as (_, link):
             page.goto(link)
             expect(page.locator("#health")).to_have_text("Healthy")
-            to_eu, to_us = (page.locator("#tiles div", has_text=f"Lag to {to}") for to in ("eu", "us"))
+            to_eu, to_us = (
+                page.locator("#tiles div", has_text=f"Lag to {to}") for to in ("eu", "us")
+            )
             expect(to_eu).to_contain_text("0 B waiting")
             expect(to_us).to_contain_text("0 B waiting")
             expect(page.locator(ROWS, has_text="us /")).to_have_count(3)
