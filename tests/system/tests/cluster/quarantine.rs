@@ -15,10 +15,9 @@ use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_a
 use annulet_tests::cluster::{Cluster, Options, binary, wire};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use std::io::{BufRead, Write as _};
+use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LWW: &str = "plain";
 const SIBLINGS: &str = "carts";
