@@ -17,23 +17,26 @@ use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The time that this node's own answer may take. It reads from the store.
 const OWN_ANSWER: Duration = Duration::from_secs(2);
-/// For this long, clients get the same summary again.
-const FRESH: Duration = Duration::from_millis(500);
+/// The least time between two surveys for clients.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// The latest summary for clients. It stays locked during a survey, so that concurrent callers
 /// share one.
 #[derive(Debug, Default)]
 pub(crate) struct Latest(Mutex<Option<(Instant, ClusterSummary)>>);
 
-/// A summary of the whole cluster, for a client.
+/// A summary of the whole cluster for a client, from a survey that ends after its request.
 pub(crate) async fn shared_summary(state: &Arc<State>) -> ClusterSummary {
+    let asked = clock::now();
     let mut latest = state.peers.summary.0.lock().await;
-    if let Some((_, fresh)) = latest.as_ref().filter(|(at, _)| clock::since(*at) < FRESH) {
-        return fresh.clone();
+    match &*latest {
+        Some((ended, shared)) if *ended > asked => return shared.clone(),
+        Some((ended, _)) => sleep(PAUSE.saturating_sub(clock::since(*ended))).await,
+        None => {}
     }
     let summary = summary(state).await;
     latest.insert((clock::now(), summary)).1.clone()

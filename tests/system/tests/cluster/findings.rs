@@ -50,3 +50,17 @@ async fn the_status_its_summary_its_json_its_check_and_the_dashboard_agree() {
         cluster.expect_findings(condition, problems).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_summary_is_not_older_than_its_request() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    // The client asks one node again, unless that is the one that is killed.
+    for node in 0..3 {
+        client.summary().await.unwrap();
+        cluster.kill(node);
+        let id = client.view().members[node].id;
+        assert!(client.summary().await.unwrap().is_unreachable(id));
+        cluster.restart(node).await;
+    }
+}
