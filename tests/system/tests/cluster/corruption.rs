@@ -120,6 +120,14 @@ async fn served(bucket: &Bucket, level: Level) -> usize {
         .count()
 }
 
+/// Connects from the corrupt node's zone. Other clients may ask that node only for headers, so
+/// that it never reads the corrupt value.
+async fn client_near_victim(cluster: &Cluster) -> Client {
+    let mut profile = cluster.profile();
+    profile.zone = Some(format!("z{VICTIM}"));
+    Client::connect(profile).await.unwrap()
+}
+
 async fn metric(cluster: &Cluster, name: &str) -> f64 {
     let tls = wire::tls(cluster, Some("tester"));
     wire::metric(&cluster.address(VICTIM), &tls, name).await
@@ -144,10 +152,7 @@ async fn flipped_bits_are_detected_and_restored_from_the_replicas() {
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     assert_eq!(served(&bucket, Level::Quorum).await, KEYS, "at quorum");
-    // A client in the corrupt node's zone asks it first, so that the node reads every record.
-    let mut profile = cluster.profile();
-    profile.zone = Some(format!("z{VICTIM}"));
-    let near = Client::connect(profile).await.unwrap();
+    let near = client_near_victim(&cluster).await;
     until("the corrupt records are restored", async || {
         let refused = metric(&cluster, "annulet_refusals_total").await;
         served(&near.bucket("default"), Level::One).await == KEYS
@@ -181,8 +186,12 @@ async fn corrupt_records_degrade_the_cluster_while_they_wait_for_repair() {
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(config, text.replace("damage_wait_ms = 1\n", "")).unwrap();
     cluster.restart(VICTIM).await;
-    let client = cluster.client().await;
-    assert!(served(&client.bucket("default"), Level::All).await < KEYS);
+    let near = client_near_victim(&cluster).await;
+    until("the node finds a corrupt record", async || {
+        assert_eq!(served(&near.bucket("default"), Level::One).await, KEYS);
+        metric(&cluster, "annulet_damaged_total").await > 0.0
+    })
+    .await;
     cluster
         .expect_findings("degraded", &["corrupt_records"])
         .await;
