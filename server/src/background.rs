@@ -142,7 +142,6 @@ fn settings(limits: &Limits) -> Settings {
         search_ms: ROUTINE_PASS_MS,
         deliver_ms: limits.deliver_ms,
         forwarding_bytes_max: limits.hint_bytes / FORWARDING_DIVISOR,
-        replicate_after_ms: limits.spread_after_ms,
         corruption_wait_ms: limits.damage_wait_ms,
         disk_full_ms: DISK_FULL_BACKOFF_MS,
         moves: throttle::Limits {

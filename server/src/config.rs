@@ -11,7 +11,6 @@ use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_replica::fair::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
 use annulet_replica::repair::anti_entropy;
 use annulet_replica::repair::corruption::CORRUPTION_WAIT_MS;
-use annulet_replica::repair::siblings::CLIENT_HAS_MS;
 use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
 use annulet_ring::peers::heartbeat;
@@ -192,8 +191,7 @@ pub struct Limits {
     pub wan_bytes_per_second: u64,
     /// The interval between checks for hints to deliver, in milliseconds.
     pub deliver_ms: u64,
-    /// How long a client has to replicate a `siblings` write before the coordinating node does, in
-    /// milliseconds.
+    /// It has no effect, and is accepted because files for 0.8.0 may set it.
     pub spread_after_ms: u64,
     /// The pause between two anti-entropy passes, in milliseconds. A node with more than eight
     /// peers lengthens it in proportion.
@@ -240,7 +238,7 @@ impl Default for Limits {
             rebuild_bytes_per_second_min: REBUILD_BYTES_PER_SECOND_MIN,
             wan_bytes_per_second: 0,
             deliver_ms: 200,
-            spread_after_ms: CLIENT_HAS_MS,
+            spread_after_ms: 0,
             repair_ms: anti_entropy::INTERVAL_MS,
             sweep_ms: 0,
             reclaim_ms: 0,

@@ -80,7 +80,6 @@ pub(crate) struct Metrics {
     pub(crate) hints_delivered: Counter,
     pub(crate) hints_corrupt: Counter,
     pub(crate) copied_bytes: Counter,
-    pub(crate) background_replications: Counter,
     pub(crate) sibling_explosions: Counter,
     pub(crate) corrupt: Counter,
     pub(crate) restored: Counter,
@@ -175,7 +174,6 @@ impl Metrics {
             hints_delivered: Counter::default(),
             hints_corrupt: Counter::default(),
             copied_bytes: Counter::default(),
-            background_replications: Counter::default(),
             sibling_explosions: Counter::default(),
             corrupt: Counter::default(),
             restored: Counter::default(),
@@ -263,8 +261,8 @@ impl Metrics {
         r.register("hints_damaged", help, self.hints_corrupt.clone());
         let help = "Bytes streamed to this node during rebalancing";
         r.register("copied_bytes", help, self.copied_bytes.clone());
-        let help = "Siblings records sent to stale replicas by background replication";
-        r.register("spread", help, self.background_replications.clone());
+        let help = "Always 0; see annulet_repair_records_total";
+        r.register("spread", help, Counter::<u64>::default());
         let help = "Writes that left a key with more than 25 siblings";
         r.register("crowded", help, self.sibling_explosions.clone());
         r.register(

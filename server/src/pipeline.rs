@@ -50,7 +50,6 @@ use annulet_protocol::bucket::Durability;
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind, WasStored};
 use annulet_protocol::record::Version;
 use annulet_protocol::repair::RepairQuestion;
-use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::sync::Mutex;
 use annulet_protocol::timestamp::{HybridClock, Stamp};
 use annulet_replica::fair::{FairQueue, Flow, Pieces, Size, Turns};
@@ -255,7 +254,6 @@ impl Pipeline {
         if split.mutations.iter().any(is_repair_write) && !self.disk().takes_repairs() {
             split.refuse_repairs();
         }
-        self.shared.confirm(epoch, &split.spreads);
         let mutations = take(&mut split.mutations);
         let cold = self.cold_writes(&mutations);
         let writing = if !cold.is_empty()
@@ -678,19 +676,6 @@ impl Shared {
 
     fn warnings(&self) -> MutexGuard<'_, Warnings> {
         lock(&self.warnings)
-    }
-
-    /// Records the replication that clients confirm in a request of `epoch`.
-    fn confirm(&self, epoch: u64, spreads: &[Replicated]) {
-        if spreads.is_empty() {
-            return;
-        }
-        let served = self.parts.current.load();
-        let own = self.parts.replica.incarnation;
-        let mut confirmed = self.workers.confirmed.lock();
-        for replicated in spreads {
-            confirmed.note(&served.view, own, epoch, replicated);
-        }
     }
 
     /// Stops answering requests, permanently.

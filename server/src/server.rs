@@ -37,6 +37,7 @@ use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Replica;
 use annulet_replica::storage::{Batch, Store, StoreError, safe_time};
+use annulet_replica::storage::{Change, Family, Span};
 use futures_util::future::select_all;
 use port::Port;
 use std::net::SocketAddr;
@@ -452,6 +453,24 @@ fn suspect_metadata(suspicion: Suspicion, engine: &dyn Engine) -> Result<(), Ser
     Ok(())
 }
 
+/// Deletes the notes in which releases up to 0.8.0 listed the `siblings` keys to replicate. They
+/// name keys, which an erasure must not leave behind.
+fn delete_replication_notes(engine: &dyn Engine) -> Result<(), StoreError> {
+    let span = Span::prefix(&[3], 1, usize::MAX);
+    if Plain(engine)
+        .range(Family::Notes, &span)?
+        .entries
+        .is_empty()
+    {
+        return Ok(());
+    }
+    engine.write(vec![Change::DeleteRange(
+        Family::Notes,
+        span.from,
+        span.until,
+    )])
+}
+
 /// Marks the ranges that may have lost writes for recovery. The store then holds all that must be
 /// recovered, so the data directory forgets why.
 fn open_ranges(directory: &mut DataDirectory, engine: &dyn Engine) -> Result<Ranges, ServerError> {
@@ -459,7 +478,8 @@ fn open_ranges(directory: &mut DataDirectory, engine: &dyn Engine) -> Result<Ran
         torn_tail,
         unclean_stop,
     } = directory.suspicion();
-    let ranges = Ranges::open(engine, Loss::after(torn_tail, unclean_stop));
+    let ranges = delete_replication_notes(engine)
+        .and_then(|()| Ranges::open(engine, Loss::after(torn_tail, unclean_stop)));
     let ranges = ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     directory.clear_suspicion()?;
     Ok(ranges)

@@ -11,7 +11,7 @@
 use super::connection::Body;
 use super::host::Host;
 use super::link::Link;
-use super::queue::{Batch, Queue, is_notification, size};
+use super::queue::{Batch, Queue, size};
 use super::target::{Pending, Sent, Target};
 use super::transport::Transport;
 use super::under_way::InFlightRequests;
@@ -277,8 +277,6 @@ impl NodeChannel {
     async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
         let (body, budget_ms) = request(host, self.node, &batch);
         let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
-        let notifies = |next: &&Pending| is_notification(&next.send.operation);
-        let notifications = batch.iter().filter(notifies).count();
         // Frees the keys and values.
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
         let reads = match self.class {
@@ -304,7 +302,7 @@ impl NodeChannel {
         match checked {
             Some(Ok((reply, bytes))) => {
                 self.record_distance(host, waited_us);
-                let worked = has_worked(notifications, &reply.results);
+                let worked = has_worked(&reply.results);
                 let mut heard = Heard {
                     round_trip_us: waited_us,
                     time_ms: reply.time_ms,
@@ -614,13 +612,12 @@ fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
     buckets.max().unwrap_or(0)
 }
 
-/// Whether a reply is a useful latency sample. Notifications and refusals never wait for the disk,
-/// so they say nothing about its speed.
-fn has_worked(reported: usize, results: &[Answer]) -> bool {
-    let done = results
+/// Whether a reply is a useful latency sample. Refusals never wait for the disk, so they say nothing
+/// about its speed.
+fn has_worked(results: &[Answer]) -> bool {
+    results
         .iter()
-        .filter(|answer| !matches!(answer, Answer::Refused(_)));
-    done.count() > reported
+        .any(|answer| !matches!(answer, Answer::Refused(_)))
 }
 
 #[cfg(test)]

@@ -64,10 +64,8 @@ impl BucketLine {
         requests_max.is_none_or(|most| self.requests < most)
     }
 
-    /// Notifications wait deliberately, to share a request, and do not count.
     fn waits_ms(&self, now_ms: u64) -> u64 {
-        let asks = |(_, next): &&Waiting| !is_notification(&next.send.operation);
-        let oldest = self.line.messages.iter().find(asks);
+        let oldest = self.line.messages.front();
         oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
     }
 }
@@ -251,19 +249,12 @@ impl Queue {
 
     /// Registers another worker and returns `true`, if a bucket has work and fewer than
     /// `requests_max` requests in flight.
-    ///
-    /// Notifications do not start a worker while a request is in flight, because that request's
-    /// worker will pick them up. A request that is ahead does not count, since it may be slow.
     pub(super) fn adds_worker(&mut self, requests_max: usize) -> bool {
         self.requests_max = Some(requests_max);
         let others = self.ready.len().saturating_sub(1);
         let workers_max = requests_max + (others * requests_max).min(EXTRA_REQUESTS);
         let may_go_ahead = !self.is_ahead_under_way && !self.ahead.is_empty();
-        let is_idle = self.workers == usize::from(self.is_ahead_under_way);
-        let goes = |(_, next): &Waiting| is_idle || !is_notification(&next.send.operation);
-        let has_work = |one: &BucketLine| {
-            one.may_send(self.requests_max) && one.line.messages.iter().any(goes)
-        };
+        let has_work = |one: &BucketLine| one.may_send(self.requests_max) && !one.line.is_empty();
         let adds_worker =
             self.workers < workers_max && (may_go_ahead || self.ready.iter().any(has_work));
         self.workers += usize::from(adds_worker);
@@ -349,11 +340,6 @@ impl Batch {
         }
         self.messages.len() > before
     }
-}
-
-/// Whether a message is a notification, whose response no operation waits for.
-pub(super) fn is_notification(operation: &Operation) -> bool {
-    matches!(operation, Operation::Replicated(_))
 }
 
 /// Bytes of keys and values in a message.

@@ -46,8 +46,6 @@ pub enum Fault {
     OpIdForgotten,
     /// Only a put's own value is replicated, not the record that its coordinator returned.
     DotAlone,
-    /// Background replication is called off once a quorum has the record.
-    ReplicatedEarly,
     /// A put returns a context although it has concurrent siblings.
     SiblingsHidden,
     /// A strong read ignores later promises.

@@ -29,9 +29,6 @@ pub struct ClientClock {
     /// other keys must not.
     ahead: BTreeMap<KeyId, Ahead>,
     pub(crate) own_writes: OwnWrites,
-    /// Writes lose to versions within the allowed skew, as those of released clients do. Only
-    /// simulations set it.
-    pub yields_within_skew: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -10,7 +10,7 @@
 //!   barrier that holds replies until their data is durable
 //! - [`hints`]: storing, delivering and quarantining hints
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
-//! - [`repair`]: background replication of siblings, corruption repair, and the sweep
+//! - [`repair`]: anti-entropy, corruption repair, and the sweep
 //! - [`workers`]: the background workers, which run hints, rebalance, repair and size limits
 //! - [`fair`]: the turns of buckets, bulk commands and maintenance
 //! - [`transfer`]: flow control between nodes

@@ -6,7 +6,6 @@
 //! - [`marks`]: the bounds of purging; [`proof`]: raises them; [`inheritance`]: passes them on
 //! - [`former`]: the former replicas that purging waits for
 //! - [`maintenance`]: applies marks, and scans ranges to purge and index them
-//! - [`siblings`]: replicates the `siblings` writes that this node coordinated
 //! - [`corruption`]: restores corrupt records from the other replicas
 //! - [`sweep`]: finds long-expired values and corrupt records
 //! - [`budget`]: paces it and purging; `backlog`: speeds removal up as writes require
@@ -25,6 +24,5 @@ pub mod inheritance;
 pub mod maintenance;
 pub mod marks;
 pub mod proof;
-pub mod siblings;
 pub mod sweep;
 pub(crate) mod unreadable;

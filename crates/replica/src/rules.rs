@@ -46,7 +46,6 @@ pub use crate::faults::Fault;
 use crate::hints::forward::queue::Queued;
 use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
-use crate::repair;
 use crate::repair::fingerprints::{Fingerprints, Replaced};
 use crate::repair::marks::{LocalRangeState, RangeMarks};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
@@ -414,7 +413,7 @@ impl Replica {
             };
             draft.answers.push(answer);
         }
-        Ok(draft.finish(repair::siblings::note(context.stamp, self.incarnation)))
+        Ok(draft.finish())
     }
 
     /// Decides a mutation other than of a hint. `found` is the stored entry.

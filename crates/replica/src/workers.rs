@@ -27,7 +27,6 @@ mod plan;
 pub mod purge;
 mod runner;
 mod shared;
-pub mod siblings;
 pub mod streaming;
 pub mod sweep;
 #[cfg(test)]
@@ -115,7 +114,6 @@ pub fn start<D: Driver>(kind: Kind, driver: D) -> Option<D::Driven> {
         Kind::Hints => driver.drive(hints::HintDelivery::default()),
         Kind::Forwarding => driver.drive(forwarding::Forwarding::default()),
         Kind::Quarantine => driver.drive(drain::Quarantine::default()),
-        Kind::Siblings => driver.drive(siblings::SiblingReplication::default()),
         Kind::Inheritance => driver.drive(inheritance::Inheritance::default()),
         Kind::Streaming => driver.drive(streaming::Streaming::default()),
         Kind::Drain => driver.drive(drain::Drainer::default()),
@@ -165,8 +163,6 @@ pub struct Settings {
     pub deliver_ms: u64,
     /// The limit of all forwarding queues together.
     pub forwarding_bytes_max: u64,
-    /// How long a client has to replicate a `siblings` write.
-    pub replicate_after_ms: u64,
     /// The delay before a corrupt record is repaired.
     pub corruption_wait_ms: u64,
     /// The backoff of a stream while this node's disk is full.

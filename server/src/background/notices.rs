@@ -45,9 +45,6 @@ pub(super) fn handle(state: &State, worker: Kind, view: &View, notice: Notice) {
         ),
         Notice::Repaired(count) => drop(metrics.repair.records.inc_by(count)),
         Notice::RepairRead(bytes) => drop(metrics.repair.read_bytes.inc_by(bytes)),
-        Notice::Replicated(count) => drop(metrics.background_replications.inc_by(count)),
-        // Only the simulator counts these.
-        Notice::Confirmed => {}
         Notice::Hints(tally) => metrics.record_hints(&tally),
         Notice::Delivered { delivered, corrupt } => {
             metrics.hints_delivered.inc_by(delivered);

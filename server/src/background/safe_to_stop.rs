@@ -14,7 +14,6 @@ use annulet_protocol::status::{STOP_REASONS_MAX, StopReason, StopReasonKind, Sto
 use annulet_protocol::view::View;
 use annulet_replica::hints::store::Tally;
 use annulet_replica::rebalance::ownership::RangeOwnership;
-use annulet_replica::repair::siblings;
 use annulet_replica::storage::StoreError;
 use annulet_ring::rebalance::safe_to_stop::{self, Reason, StopInput, WriteBlock};
 use std::collections::BTreeMap;
@@ -24,8 +23,6 @@ use tokio::sync::Mutex;
 
 /// A result is reused for this long, so that frequent callers do not multiply requests to peers.
 const FRESH: Duration = Duration::from_millis(500);
-/// A `siblings` write younger than this is assumed to be still being replicated by its client.
-const CLIENT_REPLICATION_MS: u64 = 2_000;
 
 /// The most recent result and its time. It stays locked while peers are queried, so that concurrent
 /// callers share one check.
@@ -67,12 +64,6 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
         let view = state.view();
-        let before_ms = state
-            .pipeline
-            .clock()
-            .now_ms()
-            .saturating_sub(CLIENT_REPLICATION_MS);
-        let covered = |key: &[u8], stamp| state.workers().confirmed.lock().covers(key, stamp);
         let known = StopInput {
             view: &view,
             own: state.node,
@@ -80,7 +71,6 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             hindered: &hindered,
             has_begun: state.metadata.has_begun(),
             hints: &Tally::of(&store)?.waiting,
-            unreplicated: siblings::unreplicated(&store, before_ms, covered)?,
             handing_over: RangeOwnership::load(&store)?.lost.len(),
             undecided,
             lags: &lags,
@@ -123,7 +113,7 @@ fn kind(reason: &Reason) -> StopReasonKind {
         Reason::Quorum { .. } | Reason::Hindered(..) => StopReasonKind::Quorum,
         Reason::Voters { .. } => StopReasonKind::Keepers,
         Reason::Hints { .. } => StopReasonKind::Hints,
-        Reason::Unreplicated(_) | Reason::RepairLag(..) => StopReasonKind::Unspread,
+        Reason::RepairLag(..) => StopReasonKind::Unspread,
         Reason::HandingOver(_) => StopReasonKind::HandingOver,
         Reason::Undecided => StopReasonKind::Undecided,
     }

@@ -5,7 +5,6 @@ use annulet_protocol::rebalance::StreamRange;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
-use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::rules::{Demand, Mutation};
 
 /// A request's operations by kind, with the indexes of their answers.
@@ -23,7 +22,6 @@ pub(super) struct Split {
     copy_at: Vec<usize>,
     pub(super) repairs: Vec<RepairQuestion>,
     repair_at: Vec<usize>,
-    pub(super) spreads: Vec<Replicated>,
     pub(super) mutations: Vec<Mutation>,
     pub(super) mutation_at: Vec<usize>,
 }
@@ -66,10 +64,7 @@ impl Split {
                     split.repairs.push(question);
                     split.repair_at.push(at);
                 }
-                Demand::Replicated(replicated) => {
-                    split.spreads.push(replicated);
-                    split.answers[at] = Answer::Written(Written::default());
-                }
+                Demand::Replicated => split.answers[at] = Answer::Written(Written::default()),
                 Demand::Unknown => {
                     let why = "this node's version does not support the operation";
                     let refusal = Refusal::new(RefusalKind::Unsupported, why);

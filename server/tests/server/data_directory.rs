@@ -38,6 +38,21 @@ pub(crate) async fn refusal(config: &Config) -> DirectoryError {
 }
 
 #[tokio::test]
+async fn start_deletes_the_replication_notes_of_earlier_releases() {
+    let (_directory, config) = used().await;
+    let path = config.data.join("store");
+    let keys = [[255, 0, 0], [3, 0, 0], [3, 255, 255]].map(|key| Bytes::from(key.to_vec()));
+    let put = |key: &Bytes| Change::Put(Family::Notes, key.clone(), "cart:7".into());
+    let store = open(&path);
+    store.write(keys.iter().map(put).collect()).unwrap();
+    store.sync().unwrap();
+    drop(store);
+    Running::start(config.clone()).await.stop().await.unwrap();
+    let found = open(&path).read(Family::Notes, &keys);
+    assert_eq!(found, [Ok(Some("cart:7".into())), Ok(None), Ok(None)]);
+}
+
+#[tokio::test]
 async fn node_reopens_its_own_data_directory() {
     let (_directory, config) = used().await;
     let before = std::fs::read_to_string(config.data.join("identity.toml")).unwrap();

@@ -273,6 +273,14 @@ impl Fault {
         self == Self::Lists(fault)
     }
 
+    /// Whether it acts only where replicas cannot tell which writes they have stored.
+    fn needs_forgetful_replicas(self) -> bool {
+        #[cfg(feature = "faults")]
+        return self == Self::Client(annulet_coordinator::client::Fault::RestampedBlindly);
+        #[cfg(not(feature = "faults"))]
+        false
+    }
+
     /// Whether a move is closed as soon as one replica of the next list is done.
     fn closes_early(self) -> bool {
         #[cfg(feature = "faults")]

@@ -15,8 +15,8 @@ fn requests_in_flight_follow_the_distance_of_a_node() {
 #[test]
 fn reply_with_only_refusals_does_not_count_as_work() {
     let full = || refusal(RefusalKind::Full);
-    assert!(!has_worked(0, &[full()]) && !has_worked(1, &[WRITTEN, full()]));
-    assert!(has_worked(1, &[WRITTEN, full(), WRITTEN]));
+    assert!(!has_worked(&[full()]));
+    assert!(has_worked(&[WRITTEN, full()]));
 }
 
 #[test]

@@ -5,10 +5,8 @@ use crate::net::target::{Out, Target};
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::{Attempt, Response};
 use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
-use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Read;
-use annulet_protocol::siblings::message::Replicated;
-use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -114,44 +112,6 @@ fn queue_delay_is_subtracted_from_the_time_budget() {
     assert_eq!(queue.waits_ms(40), 30);
     let batch = queue.take(40, BATCH_LIMIT).expect("a message");
     assert_eq!(batch.messages[0].send.budget_ms, 70);
-}
-
-#[test]
-fn notification_piggybacks_on_the_next_request() {
-    let reported = |number| {
-        let mut reported = message(number, 1, 1);
-        reported.send.operation = Operation::Replicated(Replicated {
-            bucket: 1,
-            key: Bytes::from_static(b"k"),
-            incarnation: Incarnation([1; 16]),
-            stamp: Stamp(1),
-        });
-        reported
-    };
-    let mut queue = queue(VIEW, 0);
-    queue.push(0, reported(0));
-    assert!(queue.adds_worker(2), "there is no other request");
-    assert_eq!(next(&mut queue), Some((vec![0], false)));
-    queue.push(0, reported(1));
-    assert!(!queue.adds_worker(2), "the busy worker will send it next");
-    assert_eq!(
-        queue.waits_ms(100),
-        0,
-        "a notification does not count as queue delay"
-    );
-    queue.push(0, message(2, 1, 1));
-    assert!(queue.adds_worker(2));
-    assert_eq!(next(&mut queue), Some((vec![1, 2], false)));
-
-    let mut queue = super::tests::queue(5, 0);
-    queue.push(0, message(0, 6, 1));
-    assert!(queue.adds_worker(2));
-    assert_eq!(next(&mut queue), Some((vec![0], true)));
-    queue.push(0, reported(1));
-    assert!(
-        queue.adds_worker(2),
-        "nothing should wait for a request that is ahead"
-    );
 }
 
 #[test]

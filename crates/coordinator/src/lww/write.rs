@@ -32,8 +32,6 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source, Written};
 use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record, Version};
-use annulet_protocol::siblings::Dot;
-use annulet_protocol::siblings::message::Replicated;
 use annulet_protocol::view::View;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
@@ -80,10 +78,6 @@ pub struct WriteOperation {
     completed: bool,
     /// A fallback assigned the dot and holds the record as a hint.
     kept: bool,
-    /// The dot, if a replica assigned it.
-    assigned: Option<Dot>,
-    /// The message in flight that tells that replica that all replicas have the record.
-    confirmation: Option<(NodeId, Attempt)>,
     /// The client is closing, so there will be no later retry.
     hurried: bool,
     restamps: Restamps,
@@ -149,21 +143,18 @@ impl WriteOperation {
     }
 
     /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a
-    /// fallback, the write is already complete and replicates in the background. Otherwise it is
-    /// told once every replica has the dot `assigned`.
+    /// fallback, the write is already complete and replicates in the background.
     pub(crate) fn start_replication(
         &mut self,
         core: &mut Core,
         now: Now,
         assigner: NodeId,
-        assigned: Option<Dot>,
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
         if self.replicas.has(assigner) {
             self.replicas.set(assigner, ReplicaState::Done);
             self.taken.push(assigner);
-            self.assigned = assigned;
         } else {
             (self.kept, self.completed) = (true, true);
             self.replicas.complete();
@@ -198,8 +189,6 @@ impl WriteOperation {
             uncertain: false,
             completed: false,
             kept: false,
-            assigned: None,
-            confirmation: None,
             hurried: false,
             restamps: Restamps::default(),
             order: Order::default(),
@@ -372,30 +361,6 @@ impl WriteOperation {
         }
     }
 
-    /// Tells the replica that assigned the dot that all replicas have the record, so that it can
-    /// skip background replication. This is only an optimisation.
-    fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
-        let done = |replica: &Replica| replica.state == ReplicaState::Done;
-        let early = fault!(core, ReplicatedEarly) && self.completed;
-        let is_everywhere = self.replicas.iter().all(done) && self.is_forwarded();
-        if !early && !is_everywhere {
-            return;
-        }
-        let Some(dot) = self.assigned.take() else {
-            return;
-        };
-        let attempt = self.replicas.name();
-        self.confirmation = Some((dot.actor.node, attempt));
-        let replicated = Replicated {
-            bucket: self.ctx.bucket().number,
-            key: self.ctx.key.clone(),
-            incarnation: dot.actor.incarnation,
-            stamp: dot.stamp,
-        };
-        let operation = Operation::Replicated(replicated);
-        self.push(dot.actor.node, attempt, operation, now, effects);
-    }
-
     /// Completes the operation once it is decided.
     fn conclude(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
         if self.completed {
@@ -465,7 +430,7 @@ impl WriteOperation {
     fn stop(&mut self, core: &mut Core) -> bool {
         self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
-        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
+        self.restamps.lookup = None;
         let is_open = !self.completed;
         if is_open {
             self.end(core, false);
@@ -520,10 +485,7 @@ impl Coordinator for WriteOperation {
     }
 
     fn is_finished(&self) -> bool {
-        self.completed
-            && self.replicas.is_stuck()
-            && !self.fallbacks.any_asked()
-            && self.confirmation.is_none()
+        self.completed && self.replicas.is_stuck() && !self.fallbacks.any_asked()
     }
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
@@ -568,10 +530,6 @@ impl Coordinator for WriteOperation {
             self.leave_hints(core, now, &mut effects);
             return effects;
         }
-        if self.confirmation == Some((node, attempt)) {
-            self.confirmation = None;
-            return effects;
-        }
         if !self.replicas.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
@@ -610,7 +568,6 @@ impl Coordinator for WriteOperation {
         self.leave_hints(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
         self.leave_hints(core, now, &mut effects);
-        self.confirm(core, now, &mut effects);
         effects
     }
 
@@ -626,8 +583,7 @@ impl Coordinator for WriteOperation {
         self.uncertain |= self.is_stored() || self.replicas.any_in_flight();
         self.uncertain |= self.fallbacks.any_asked();
         self.fallbacks = Fallbacks::default();
-        // The replica that assigned the dot checks the new replica set itself.
-        (self.assigned, self.confirmation, self.restamps.lookup) = (None, None, None);
+        self.restamps.lookup = None;
         self.change.restart();
         self.order = Order::default();
         // All acknowledgements of a quorum must come from one epoch.
@@ -671,14 +627,12 @@ impl Coordinator for WriteOperation {
     fn is_idle(&self) -> bool {
         !self.replicas.any_in_flight()
             && !self.fallbacks.any_asked()
-            && self.confirmation.is_none()
             && self.restamps.lookup.is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.replicas.expects(node, attempt)
             || self.fallbacks.expects(node, attempt)
-            || self.confirmation == Some((node, attempt))
             || self.restamps.awaits((node, attempt))
     }
 

@@ -48,7 +48,6 @@ impl Class {
             Operation::WriteMany(_) => Self::Write,
             // They wait for disks and other nodes, and must not hold up reads.
             Operation::Pull(_) | Operation::Settle(_) => Self::Write,
-            // The sender of a `Replicated` has just written, and usually writes again.
             Operation::Touch(_)
             | Operation::Compare(_)
             | Operation::Prepare(_)

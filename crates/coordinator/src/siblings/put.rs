@@ -138,8 +138,6 @@ impl Link for Putting {
         let alone = siblings == 1 && put.is_some();
         let context = || record.context().seal(bucket, &self.ctx.key);
         let context = (alone || fault!(core, SiblingsHidden)).then(context);
-        let assigned = put.into_iter().flat_map(|put| &put.dots).map(|m| m.dot);
-        let assigned = assigned.filter(|dot| dot.actor.node == assigner).max();
         let replicated = &record;
         #[cfg(feature = "faults")]
         let own_value = fault!(core, DotAlone).then(|| record.only(&op));
@@ -157,7 +155,7 @@ impl Link for Putting {
             Err(error) => return unknown(error),
         };
         let owned = self.ctx.replicas().contains(assigner);
-        let effects = replication.start_replication(core, now, assigner, assigned);
+        let effects = replication.start_replication(core, now, assigner);
         if owned {
             self.done = Some(done);
             Joined::Second(replication, effects)

@@ -352,33 +352,20 @@ fn one_replica_assigns_the_dot_and_its_record_goes_to_the_others() {
     );
     assert_eq!(rig.sent.len(), 3, "one replica has not acknowledged yet");
     rig.answer(others[0], WRITTEN);
-    assert_eq!(rig.sent_since(3), [(assigner, "spread")]);
-    let Operation::Replicated(reported) = &rig.sent[3].operation else {
-        panic!("the coordinating replica was not notified")
-    };
-    let put = stored.sibling(&assign_dot_request(&rig, 0).write.op);
-    let dot = put.expect("the sibling is stored").dots[0].dot;
-    assert_eq!(
-        (reported.incarnation, reported.stamp),
-        (dot.actor.incarnation, dot.stamp)
-    );
-    assert!(!rig.machine.is_finished());
-    rig.answer(assigner, WRITTEN);
+    assert_eq!(rig.sent.len(), 3);
     assert!(rig.machine.is_finished());
 }
 
 #[test]
-fn background_replication_is_not_cancelled_while_a_replica_is_down() {
+fn put_finishes_at_its_deadline_while_a_replica_is_down() {
     let mut rig = putting(Level::Quorum, false, Bytes::new());
     let assigner = rig.sent[0].node.0;
     let mut stored = record(&[]);
     coordinate_at(&mut rig, assigner, &mut stored);
     let others: Vec<_> = (1..=3).filter(|node| *node != assigner).collect();
     rig.answer(others[1], WRITTEN);
-    let sent = rig.sent.len();
+    assert!(!rig.machine.is_finished());
     rig.pass(TIMEOUT_MS);
-    let since = rig.sent_since(sent);
-    assert!(since.iter().all(|(_, what)| *what != "spread"), "{since:?}");
     assert!(rig.machine.is_finished());
 }
 

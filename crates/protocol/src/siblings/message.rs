@@ -70,8 +70,8 @@ pub struct Compare {
     pub fingerprint: u64,
 }
 
-/// Confirms that every replica has the node's dots on a key up to `stamp`, so that it can skip
-/// their background replication.
+/// Reports that every replica has the node's dots on a key up to `stamp`. Only clients of 0.8.0
+/// send it, and a node only acknowledges it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Replicated {
     /// Number of the bucket.

@@ -8,7 +8,6 @@
 use super::ownership::RangeOwnership;
 use super::stream::progress;
 use crate::hints::{forward::queue, store as hints};
-use crate::repair::siblings;
 use crate::rules::Task;
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Family, Store, StoreError};
@@ -126,6 +125,5 @@ fn names_any(store: &impl Store, is_meant: impl Fn(u32) -> bool) -> Result<bool,
     Ok(store.buckets()?.into_iter().any(&is_meant)
         || hints::has_any(store, &is_meant)?
         || queue::has_any(store, &is_meant)?
-        || siblings::has_any(store, &is_meant)?
         || progress::has_any(store, &is_meant)?)
 }

@@ -7,7 +7,6 @@ use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::fingerprints::Replaced;
 use crate::repair::marks::LocalRangeState;
-use crate::repair::siblings;
 use crate::storage::layout::register::{self, StoredRegister};
 use crate::storage::layout::siblings::{self as siblings_layout, Marks, Separate};
 use crate::storage::layout::{self, Stored, StoredValue};
@@ -16,8 +15,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::Answer;
 use annulet_protocol::record::{Head, Record};
-use annulet_protocol::siblings::{Dot, Siblings};
-use annulet_protocol::timestamp::Stamp;
+use annulet_protocol::siblings::Siblings;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -37,8 +35,6 @@ pub(super) struct Draft {
     ready: Vec<OwnershipChange>,
     batch: Batch,
     replaced: Vec<Replaced>,
-    /// Storage keys that were assigned a dot, each with the latest timestamp.
-    assigned: BTreeMap<Bytes, Stamp>,
     /// The changed `lww` records.
     records: BTreeMap<Bytes, Stored>,
     /// The changed `siblings` records.
@@ -82,7 +78,6 @@ impl Draft {
             ready: Vec::new(),
             batch: Batch::new(),
             replaced: Vec::with_capacity(count),
-            assigned: BTreeMap::new(),
             records: BTreeMap::new(),
             siblings: BTreeMap::new(),
             registers: BTreeMap::new(),
@@ -255,20 +250,6 @@ impl Draft {
         self.batch.push(Change::DeleteBucket(bucket));
     }
 
-    /// Queues a new dot for background replication.
-    pub(super) fn record_assigned(&mut self, key: &Bytes, dot: Dot) {
-        self.assigned.insert(key.clone(), dot.stamp);
-    }
-
-    /// Replaces a background replication entry with the keys that remain, or deletes it if none do.
-    pub(super) fn rewrite_unreplicated(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
-        self.batch.push(if left.is_empty() {
-            Change::Delete(Family::Notes, note.clone())
-        } else {
-            Change::Put(Family::Notes, note.clone(), siblings::encode(left))
-        });
-    }
-
     /// Writes or deletes a note. If `durable`, the batch is synced before it is answered.
     pub(super) fn put_note(&mut self, key: &Bytes, value: Option<&Bytes>, durable: bool) {
         self.batch.push(match value {
@@ -398,12 +379,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Completes the batch. `note` is the key for its background replication entry.
-    pub(super) fn finish(mut self, note: Bytes) -> Decided {
-        if !self.assigned.is_empty() {
-            let assigned = siblings::encode(&self.assigned);
-            self.batch.push(Change::Put(Family::Notes, note, assigned));
-        }
+    /// Completes the batch.
+    pub(super) fn finish(mut self) -> Decided {
         if let (Some(tally), true) = (&self.tally, self.tally_changed) {
             self.batch
                 .push(Change::Put(Family::Notes, Tally::key(), tally.encode()));

@@ -240,7 +240,6 @@ fn apply_task(
         | Task::Restore { .. }
         | Task::RestoreSiblings { .. }
         | Task::ExpireSiblings { .. }
-        | Task::Replicated { .. }
         | Task::Copied { .. }
         | Task::Repaired { .. }
         | Task::Quarantine { .. }

@@ -52,10 +52,6 @@ impl Replica {
                 draft.remove_bucket(*bucket);
                 return Ok(Answer::Written(Written::default()));
             }
-            Mutation::Task(Task::Replicated { key, left }) => {
-                draft.rewrite_unreplicated(key, left);
-                return Ok(Answer::Written(Written::default()));
-            }
             _ => {}
         }
         let current = match (draft.record(key), parse_storage_key(key)) {

@@ -11,10 +11,9 @@ use annulet_protocol::register::message::{Accept, Learn, Prepare, ReadRegister};
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
-use annulet_protocol::siblings::message::{AssignDot, Compare, Merge, Replicated};
+use annulet_protocol::siblings::message::{AssignDot, Compare, Merge};
 use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
 /// A change to the stored data.
 #[derive(Clone, Debug, PartialEq)]
@@ -115,13 +114,6 @@ pub enum Task {
         /// The latest expiry to remove, in milliseconds since the Unix epoch.
         until_ms: u64,
     },
-    /// Records the progress of [background replication](crate::repair::siblings).
-    Replicated {
-        /// The key of the backlog entry.
-        key: Bytes,
-        /// Storage keys that some replica may still lack, each with its latest timestamp.
-        left: BTreeMap<Bytes, Stamp>,
-    },
     /// Merges an entry that was streamed from a current replica.
     Copied {
         /// The epoch that set the lists.
@@ -209,8 +201,8 @@ pub enum Demand {
     ReadRegister(ReadRegister),
     /// A mutation.
     Change(Mutation),
-    /// A report that all replicas have a `siblings` write. It neither reads nor changes a record.
-    Replicated(Replicated),
+    /// A report that needs only an acknowledgement.
+    Replicated,
     /// An operation that this version does not support here.
     Unknown,
 }
@@ -231,7 +223,7 @@ impl From<Operation> for Demand {
             Operation::Pull(_) | Operation::Settle(_) => return Self::Unknown,
             // It is supported only as a request's sole operation, which does not come here.
             Operation::Queue(_) => return Self::Unknown,
-            Operation::Replicated(replicated) => return Self::Replicated(replicated),
+            Operation::Replicated(_) => return Self::Replicated,
             Operation::Write(write) => Mutation::Write(write),
             Operation::Touch(touch) => Mutation::Touch(touch),
             Operation::Hint(hint) => Mutation::Hint(hint),
@@ -279,7 +271,6 @@ impl Task {
             | Self::Restore { key, .. }
             | Self::RestoreSiblings { key, .. }
             | Self::ExpireSiblings { key, .. }
-            | Self::Replicated { key, .. }
             | Self::Quarantine { key, .. }
             | Self::Vacate { key, .. }
             | Self::Note { key, .. } => key,

@@ -141,7 +141,7 @@ impl Rescued {
     }
 
     pub(crate) fn into_batch(self) -> Batch {
-        self.0.finish(Bytes::new()).batch
+        self.0.finish().batch
     }
 }
 

@@ -71,7 +71,6 @@ pub(super) fn reads_record(mutation: &Mutation) -> bool {
         Mutation::Task(
             Task::Forwarded { .. }
                 | Task::RemoveBucket { .. }
-                | Task::Replicated { .. }
                 | Task::Ready { .. }
                 | Task::Handed { .. }
                 | Task::Note { .. }

@@ -168,17 +168,10 @@ impl Replica {
             Mutation::AssignDot(assign) => {
                 let tenure = held.marks.tenure.map(|stamp| stamp.0);
                 let tenure = tenure.unwrap_or_else(|| lists_epoch(context, admitted));
-                match self.assign_dot(
-                    context,
-                    assign,
-                    incoming,
-                    Some(range_state),
-                    tenure,
-                    &mut after.record,
-                ) {
-                    Err(refusal) => return Answer::Refused(refusal),
-                    Ok(Put::Assigned(dot)) => draft.record_assigned(key, dot),
-                    Ok(Put::Known) => {}
+                let (state, record) = (Some(range_state), &mut after.record);
+                let put = self.assign_dot(context, assign, incoming, state, tenure, record);
+                if let Err(refusal) = put {
+                    return Answer::Refused(refusal);
                 }
                 after.record.forget_past(context.safe_ms);
                 assigned(assign, &after.record)

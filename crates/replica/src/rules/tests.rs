@@ -26,7 +26,6 @@ use annulet_ring::placement::replicas::ReplicaSet;
 mod hinted;
 mod overwritten;
 mod races;
-mod replication;
 mod siblings;
 mod strong;
 mod times;

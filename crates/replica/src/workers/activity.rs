@@ -48,8 +48,6 @@ kinds! {
     Forwarding = "forwarding", "records", "bytes";
     /// Reviews quarantined hints.
     Quarantine = "quarantine", "records", "records";
-    /// Replicates the `siblings` writes that their clients did not.
-    Siblings = "siblings", "records", "records";
     /// Fetches the purge marks of the ranges that move to this node.
     Inheritance = "inheritance", "partitions", "partitions";
     /// Clears and streams those ranges.

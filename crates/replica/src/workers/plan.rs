@@ -126,10 +126,6 @@ pub enum Notice {
     Repaired(u64),
     /// Anti-entropy has read this many bytes for its own requests.
     RepairRead(u64),
-    /// Background replication has sent this many records.
-    Replicated(u64),
-    /// Clients have confirmed that they replicated their own writes.
-    Confirmed,
     /// The counts of the stored hints.
     Hints(Tally),
     /// A batch of hints has ended.

@@ -9,7 +9,6 @@ use crate::hints::replay::Replayer;
 use crate::rebalance::rate::RateMeter;
 use crate::rebalance::stream::Streamer;
 use crate::repair::anti_entropy::Due;
-use crate::repair::siblings::confirmed::Confirmed;
 use crate::size_limit::groups::{GroupChanges, GroupSizes};
 use crate::size_limit::recency::{Recency, SLOTS};
 use annulet_protocol::erasure::Cleanup;
@@ -36,8 +35,6 @@ pub struct Shared {
     pub replayer: Mutex<Replayer>,
     /// The state of the forwarding queues.
     pub forwarder: Mutex<Forwarder>,
-    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
-    pub confirmed: Mutex<Confirmed>,
     /// What this node has confirmed after bucket moves and deletions.
     pub cleanup: Mutex<Cleanup>,
     /// The requests to anti-entropy, and its status.

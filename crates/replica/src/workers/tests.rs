@@ -27,7 +27,6 @@ pub(crate) fn settings() -> Settings {
         search_ms: 0,
         deliver_ms: 200,
         forwarding_bytes_max: u64::MAX,
-        replicate_after_ms: 0,
         corruption_wait_ms: 0,
         disk_full_ms: 10_000,
         moves: throttle::Limits {

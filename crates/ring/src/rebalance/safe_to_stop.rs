@@ -43,8 +43,6 @@ pub struct StopInput<'a> {
     pub has_begun: bool,
     /// The number of hints that it holds for each replica.
     pub hints: &'a BTreeMap<NodeId, u64>,
-    /// The number of `siblings` writes that it coordinated and that other replicas may lack.
-    pub unreplicated: u64,
     /// The number of token ranges that it has yet to drain.
     pub handing_over: usize,
     /// Whether it does not know the outcome of a vote on the next epoch.
@@ -108,8 +106,6 @@ pub enum Reason {
         /// The number of hints.
         records: u64,
     },
-    /// Other replicas may lack this many `siblings` writes that the node coordinated.
-    Unreplicated(u64),
     /// This peer has not pulled this node's writes for so many milliseconds, or since it started.
     RepairLag(NodeId, Option<u64>),
     /// This many token ranges have yet to be drained to their new replicas.
@@ -160,9 +156,6 @@ pub fn reasons(input: &StopInput<'_>) -> Vec<Reason> {
         replica: *replica,
         records: *records,
     }));
-    if input.unreplicated > 0 {
-        reasons.push(Reason::Unreplicated(input.unreplicated));
-    }
     let lagging = input.lags.iter();
     let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.is_overdue());
     reasons.extend(
@@ -321,10 +314,6 @@ impl Reason {
             Self::Hints { replica, records } => format!(
                 "{records} hints on the node are waiting for {}: bring that node back first",
                 place(replica)
-            ),
-            Self::Unreplicated(records) => format!(
-                "{records} siblings writes that the node coordinated may not have reached all \
-                 replicas: background replication sends them shortly"
             ),
             Self::RepairLag(peer, None) => format!(
                 "{} has not yet been compared with the node since it started: try again \

@@ -150,7 +150,7 @@ impl Cluster {
         at.started_ms?;
         let mut read = match Demand::from(operation) {
             Demand::Change(mutation) => return self.decide(node, &[mutation]).pop(),
-            Demand::Replicated(_) => return Some(Answer::Written(Written::default())),
+            Demand::Replicated => return Some(Answer::Written(Written::default())),
             Demand::Read(read) => rules.read(store, context, [(epoch, &read)]),
             Demand::ReadRegister(read) => rules.read_registers(store, context, [(epoch, &read)]),
             Demand::Repair(asked) => {

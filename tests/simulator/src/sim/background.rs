@@ -14,7 +14,6 @@ use annulet_protocol::codec;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Operation, Request};
-use annulet_protocol::siblings::message::Replicated;
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::Drain;
 use annulet_replica::rebalance::ownership::RangeOwnership;
@@ -34,8 +33,6 @@ pub(crate) const EVERY_US: Micros = 60_000;
 pub(crate) const PEER_TIMEOUT_US: Micros = 300_000;
 /// The delay before a corrupt record is repaired. It is longer than any operation.
 const CORRUPTION_WAIT_MS: u64 = 2_500;
-/// How long a client has to replicate its put before background replication starts.
-const REPLICATE_AFTER_MS: u64 = 500;
 /// The limit of the forwarding queues on every other node, which a cut soon exceeds.
 const SMALL_QUEUE_BYTES: u64 = 400;
 /// The minimum rates of moves. Simulated pages are tiny, so they rest only at the second.
@@ -67,18 +64,6 @@ pub(crate) struct Asked {
     pub(crate) sent_us: Micros,
 }
 
-impl Server {
-    /// A client confirms that every replica has a write that this node coordinated.
-    pub(crate) fn confirm(&mut self, epoch: u64, replicated: &Replicated) {
-        let own = self.replica.incarnation;
-        self.background
-            .shared
-            .confirmed
-            .lock()
-            .note(&self.view, own, epoch, replicated);
-    }
-}
-
 impl Background {
     pub(crate) fn new(expired_kept_ms: u64, fault: Fault) -> Self {
         let shared = Shared::default();
@@ -103,7 +88,6 @@ impl Background {
                 search_ms: SEARCH_MS,
                 deliver_ms: EVERY_US / 1_000,
                 forwarding_bytes_max: u64::MAX,
-                replicate_after_ms: REPLICATE_AFTER_MS,
                 corruption_wait_ms: CORRUPTION_WAIT_MS * u64::from(!restores_at_once),
                 disk_full_ms: 0,
                 moves: throttle::Limits {
@@ -320,7 +304,6 @@ impl World {
             Task::Restore { .. } => "restored",
             Task::RestoreSiblings { .. } => "siblings_restored",
             Task::ExpireSiblings { .. } => "siblings_expired",
-            Task::Replicated { .. } => "replicated",
             Task::Copied { .. } => "copied",
             Task::Repaired { .. } => "repaired",
             Task::Quarantine { .. } => "quarantined",

@@ -7,8 +7,6 @@ use super::scenario::Micros;
 use super::sessions::Floor;
 use super::workload::AppCall;
 use super::world::{Event, World};
-#[cfg(feature = "faults")]
-use annulet_coordinator::client::Fault as ClientFault;
 use annulet_coordinator::client::{Core, Home, Now};
 use annulet_coordinator::{Attempt, Coordinator, Outgoing, Response};
 use annulet_protocol::ids::{Incarnation, NodeId};
@@ -89,11 +87,6 @@ pub(crate) struct Running {
     pub(crate) widened: bool,
     /// A replica has refused it because it is recovering.
     pub(crate) met_recovery: bool,
-    /// The writes and hints that it has sent, and the replies that report a higher version.
-    pub(crate) writes: usize,
-    pub(crate) superseded: usize,
-    /// One of those did not say whether the replica had ever stored the write.
-    pub(crate) met_unknown: bool,
     /// The timer that the machine requested when it was last called.
     pub(crate) wake_ms: Option<u64>,
 }
@@ -124,9 +117,6 @@ impl Running {
             scanned: Vec::new(),
             widened: false,
             met_recovery: false,
-            writes: 0,
-            superseded: 0,
-            met_unknown: false,
             wake_ms: None,
         }
     }
@@ -179,17 +169,13 @@ impl Client {
         core.in_a_row = in_a_row;
         // Deliberate faults show sooner without queues, because more rounds overlap.
         core.hot_keys.is_disabled = fault != Fault::None;
-        core.clock.yields_within_skew = core.hot_keys.is_disabled;
         if fault != Fault::None {
             core.hedging = Default::default();
         }
         match fault {
             Fault::None => {}
             #[cfg(feature = "faults")]
-            Fault::Client(fault) => {
-                core.clock.yields_within_skew = fault != ClientFault::RestampedBlindly;
-                core.fault = Some(fault);
-            }
+            Fault::Client(fault) => core.fault = Some(fault),
             #[cfg(feature = "faults")]
             _ => {}
         }
@@ -246,11 +232,7 @@ impl World {
         Now {
             mono_ms: self.now_us / 1_000 + at.mono_offset_ms,
             wall_ms: self.true_ms().saturating_add_signed(at.skew_ms),
-            fraction_us: if at.core.clock.yields_within_skew {
-                0
-            } else {
-                (self.now_us % 1_000) as u16
-            },
+            fraction_us: (self.now_us % 1_000) as u16,
         }
     }
 
@@ -298,12 +280,6 @@ impl World {
             Ok(Answer::FoundMany(found)) => found.refusals.iter().any(|one| one.recovering),
             _ => false,
         };
-        if let Ok(Answer::Written(written)) = &response
-            && running.machine.awaits(from.0, from.1)
-        {
-            running.superseded += usize::from(written.superseded.is_some());
-            running.met_unknown |= written.superseded.is_some() && written.was_stored.is_none();
-        }
         if let Some(sent) = running.sent.get_mut(&from.1) {
             sent.take(&response);
             if running.counts(&response) {
@@ -477,8 +453,6 @@ impl World {
         if running.machine.is_batch() && send.view == view.ordinal() && is_new {
             views.push(Arc::clone(view));
         }
-        let is_write = matches!(send.operation, Operation::Write(_) | Operation::Hint(_));
-        running.writes += usize::from(is_write);
         if self.locks.owns(op) {
             return self.record_lock_message(client, &send.operation);
         }

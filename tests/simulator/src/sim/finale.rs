@@ -6,7 +6,7 @@ use super::scenario::Micros;
 use super::server::{QUEUE_MAX, State};
 use super::workload::{Action, AppCall};
 use super::world::{Event, World, key_bytes};
-use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Head;
@@ -86,7 +86,6 @@ impl World {
         let born = self.new_client(client, 0, &view);
         self.clients.push(born);
         self.hints_at_read = self.waiting_hints();
-        self.check_replicated();
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {
                 if self.unrecoverable.contains(&(bucket.number, key)) {
@@ -178,53 +177,6 @@ impl World {
         servers
             .filter(|server| self.servers[*server].state != State::Perished)
             .count()
-    }
-
-    /// Checks that background replication has delivered every write that a replica coordinated in
-    /// its current incarnation to the other replicas, unless one of them is corrupt or lost. Once a
-    /// full forwarding queue has dropped hints, other regions depend on anti-entropy.
-    fn check_replicated(&mut self) {
-        let view = Arc::clone(&self.operator.view);
-        let is_local = self.has_dropped_forwarding && self.scenario.repair.is_none();
-        // In `async` buckets, a crash can lose writes that were already replicated.
-        let lasting = |b: &&Bucket| b.durability == Durability::Group;
-        let siblings = view.buckets.iter().filter(|b| b.mode == Mode::Siblings);
-        let siblings = siblings.filter(lasting);
-        for (bucket, key) in siblings.flat_map(|b| (0..self.scenario.keys).map(move |k| (b, k))) {
-            let bytes = key_bytes(key);
-            let hash = view.hash(bucket.number, &bytes);
-            let storage_key = storage_key(hash, bucket.number, &bytes);
-            let healthy = self.healthy_replicas(bucket.number, key);
-            if healthy.len() < self.surviving_replicas(bucket.number, key) {
-                continue;
-            }
-            let record = |server: &usize| {
-                let stored = held_siblings(&self.servers[*server].store, &storage_key);
-                let mut record = stored.map(|stored| stored.record).unwrap_or_default();
-                record.raise(self.servers[*server].marks.at(bucket.number, hash).floor);
-                record
-            };
-            let all: Vec<_> = healthy.iter().map(record).collect();
-            let replicas = ReplicaSet::of(&view, bucket, hash);
-            let region = |server: &usize| replicas.region_of(self.servers[*server].replica.node);
-            for (server, record) in healthy.iter().zip(&all) {
-                let is_missing = |dot: &_| {
-                    let others = healthy.iter().zip(&all);
-                    let mut owed =
-                        others.filter(|(at, _)| !is_local || region(at) == region(server));
-                    owed.any(|(_, other)| !other.knows(dot))
-                };
-                let own = &self.servers[*server].replica;
-                let assigned = record.iter().flat_map(|one| &one.dots).map(|m| m.dot);
-                let mut own = assigned.filter(|dot| {
-                    dot.actor.node == own.node && dot.actor.incarnation == own.incarnation
-                });
-                if let Some(dot) = own.find(is_missing) {
-                    let why = format!("{dot:?} of key {key} of `{}`: {all:?}", bucket.name);
-                    return self.oracle.fail("spread", why);
-                }
-            }
-        }
     }
 
     /// Checks that the healthy replicas of a key hold the same siblings.

@@ -82,7 +82,6 @@ impl World {
                 Operation::Merge(merge) if !merge.replicas.is_empty() => "merge_hint",
                 Operation::Merge(_) => "merge",
                 Operation::Compare(_) => "compare",
-                Operation::Replicated(_) => "replicated",
                 Operation::Touch(_) => "touch",
                 Operation::Scan(_) => "scan",
                 Operation::StreamRange(asked) if asked.digest.is_some() => "copy_compared",
@@ -94,7 +93,10 @@ impl World {
                 Operation::Repair(_) => "repair",
                 Operation::Pull(_) | Operation::Settle(_) => "delegated",
                 Operation::Queue(_) => "queue",
-                Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
+                Operation::ReadMany(_)
+                | Operation::WriteMany(_)
+                | Operation::Replicated(_)
+                | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);
         }

@@ -236,12 +236,11 @@ impl Server {
         }
     }
 
-    /// Faults are injected into nodes that remember nothing, as those of 0.7.0 do.
     fn recall(&self, decided: &mut Decided, now_ms: u64, fault: Fault) {
         let (overwritten, started_ms) = &self.overwritten;
         let mut context = self.context(now_ms);
         context.started_ms = *started_ms;
-        if fault == Fault::None {
+        if !fault.needs_forgetful_replicas() {
             decided.recall(overwritten, context);
         }
     }
@@ -378,10 +377,6 @@ impl World {
                 }
                 // The node does not hold these answers back for a sync.
                 Operation::Repair(_) => found.next().expect("one answer for each read"),
-                Operation::Replicated(replicated) => {
-                    self.servers[server].confirm(request.epoch, replicated);
-                    Answer::Written(Default::default())
-                }
                 Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
                     let why = "this server does not know such an operation";
                     Answer::Refused(Refusal::new(RefusalKind::Unsupported, why))

@@ -11,7 +11,7 @@ use super::server::State;
 use super::wal::LoggedStore;
 use super::world::{Event, World};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, DiskState, Operation};
+use annulet_protocol::message::{Answer, DiskState};
 use annulet_replica::fair::Pieces;
 use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::{Mutation, Task};
@@ -251,7 +251,6 @@ impl World {
 
     fn handle_notice(&mut self, server: usize, notice: Notice) {
         match notice {
-            Notice::Confirmed => self.coverage.hit("background", "confirmed"),
             Notice::Forwarded { dropped: 1.., .. } => {
                 self.has_dropped_forwarding = true;
                 self.coverage.hit("regions", "dropped");
@@ -272,7 +271,6 @@ impl World {
             | Notice::AsyncWritesGivenUp(_)
             | Notice::Repaired(_)
             | Notice::RepairRead(_)
-            | Notice::Replicated(_)
             | Notice::Hints(_)
             | Notice::Delivered { .. }
             | Notice::Forwarded { .. }
@@ -293,12 +291,9 @@ impl World {
         let peer = request.peer;
         let regions = self.scenario.regions;
         let is_near = self.server_of(peer) % regions == server % regions;
-        let merges = matches!(request.operations.first(), Some(Operation::Merge(_)));
         match kind {
             Kind::Hints => self.coverage.hit("background", "hint_batch"),
             Kind::Drain => self.coverage.hit("background", "drain_sent"),
-            Kind::Siblings if merges => self.coverage.hit("background", "pushed"),
-            Kind::Siblings => self.coverage.hit("background", "compared"),
             Kind::Forwarding if is_near => self.coverage.hit("regions", "relayed"),
             Kind::Forwarding => self.coverage.hit("regions", "forwarded"),
             _ => {}

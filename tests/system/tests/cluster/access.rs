@@ -42,7 +42,7 @@ const SIBLINGS: &str = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"sibli
 /// A cluster in which nothing but a read repairs a replica.
 async fn start(frames: bool) -> Cluster {
     let options = Options {
-        limits: "repair_ms = 3600000\nspread_after_ms = 3600000".into(),
+        limits: "repair_ms = 3600000".into(),
         settings: format!("frames = {frames}"),
         ..Options::servers(3)
     };

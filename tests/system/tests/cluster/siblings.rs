@@ -265,7 +265,7 @@ async fn read_with_a_merge_function_returns_one_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_on_a_single_replica_is_replicated_without_the_client() {
-    let mut cluster = start("spread_after_ms = 500\nrepair_ms = 3600000\n").await;
+    let mut cluster = start("").await;
     let client = cluster.client().await;
     let own = replicas(&client.view(), &client.bucket("carts"), "k");
     // Two replicas are paused while the third accepts the value. The client then exits at once,
@@ -285,14 +285,13 @@ async fn write_on_a_single_replica_is_replicated_without_the_client() {
         written.unwrap()
     });
     assert_eq!(put.join().unwrap().siblings, 1);
-    // The pending replication survives a restart of that replica. It starts last, so that the
-    // startup anti-entropy of the others usually finds nothing.
-    own.iter().for_each(|node| cluster.kill(*node));
-    for node in own.iter().rev() {
+    // The paused replicas lose the requests that they have not read.
+    own[1..].iter().for_each(|node| cluster.kill(*node));
+    for node in &own[1..] {
         cluster.restart(*node).await;
     }
     until("the value is replicated", async || {
-        let mut copies = wire::metric_of(&cluster, own[0], "annulet_spread_total").await;
+        let mut copies = 0.0;
         for node in &own[1..] {
             copies += wire::metric_of(&cluster, *node, "annulet_repair_records_total").await;
         }

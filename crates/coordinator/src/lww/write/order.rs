@@ -81,16 +81,8 @@ impl WriteOperation {
         own_writes.successor(self.ctx.key_id, self.ctx.op.sequence)
     }
 
-    /// Whether the level promises an order, and a replica may have forgotten the write.
-    pub(super) fn is_order_in_doubt(&self, core: &Core) -> bool {
-        let mut answers = self.order.superseded.iter().map(|(_, one)| one.was_stored);
-        answers.any(|answer| answer == Some(WasStored::Unsure))
-            && !core.clock.yields_within_skew
-            && self.majority().is_some()
-    }
-
     fn judge(&self, core: &Core, now: Now, winner: Version, since_ms: u64) -> Verdict {
-        let Some(majority) = self.majority().filter(|_| !core.clock.yields_within_skew) else {
+        let Some(majority) = self.majority() else {
             return Verdict::Unknown;
         };
         let replies = || self.order.superseded.iter();
@@ -140,7 +132,7 @@ impl WriteOperation {
 
     /// A quorum that overlaps every earlier write, and that every read needs. During a
     /// move those are the current ones. `None` if the level promises no order.
-    fn majority(&self) -> Option<Quorum> {
+    pub(super) fn majority(&self) -> Option<Quorum> {
         let mut replicas = self.ctx.replicas();
         replicas.next = None;
         let level = match self.ctx.level {

@@ -8,9 +8,7 @@
 //! passes it only if no node has stored the put. Replies do not say whether the higher version is a
 //! tombstone, so the put may have to read its header.
 //!
-//! A put that cannot pass a tombstone fails, because that may be an earlier delete. It yields
-//! instead if the tombstone is not from the future and the nodes are older than 0.8.0, where every
-//! race would otherwise fail.
+//! A put that cannot pass a tombstone fails, because that may be an earlier delete.
 
 use super::{Change, Fallbacks, Order, WriteDone, WriteOperation};
 use crate::attempts::ReplicaState;
@@ -93,9 +91,7 @@ impl WriteOperation {
         } else {
             // A delayed write must not undo one that was clearly made during the delay, nor a
             // later write of its own client.
-            !self.is_during_call(core, now, winner.stamp)
-                && !core.clock.yields_within_skew
-                && self.successor(core) == Successor::None
+            !self.is_during_call(core, now, winner.stamp) && self.successor(core) == Successor::None
         };
         if !overtakes {
             return false;
@@ -145,7 +141,7 @@ impl WriteOperation {
             }
             if self.is_ahead(core, now, winner.stamp) {
                 FROM_THE_FUTURE
-            } else if self.is_order_in_doubt(core) {
+            } else if self.majority().is_some() {
                 "the key was deleted at about the same time, and a replica cannot tell whether \
                  that was before this put: retry the write"
             } else {

@@ -62,7 +62,6 @@ fn quiet<'a>(
         hindered: const { &BTreeMap::new() },
         has_begun: true,
         hints,
-        unreplicated: 0,
         handing_over: 0,
         undecided: false,
         lags: const { &BTreeMap::new() },
@@ -246,12 +245,11 @@ fn buckets_with_one_or_two_replicas_make_a_stop_unsafe() {
 }
 
 #[test]
-fn unreplicated_data_and_undecided_state_delay_a_stop() {
+fn undelivered_data_and_undecided_state_delay_a_stop() {
     let view = one_region(3);
     let peers: BTreeMap<_, _> = [2, 3].map(|id| (NodeId(id), view.epoch)).into();
     let hints = BTreeMap::from([(NodeId(2), 0), (NodeId(3), 7)]);
     let busy = StopInput {
-        unreplicated: 5,
         handing_over: 2,
         undecided: true,
         ..quiet(&view, &peers, &hints)
@@ -262,7 +260,6 @@ fn unreplicated_data_and_undecided_state_delay_a_stop() {
             replica,
             records: 7,
         },
-        Reason::Unreplicated(5),
         Reason::HandingOver(2),
         Reason::Undecided,
     ];
@@ -277,7 +274,7 @@ fn unreplicated_data_and_undecided_state_delay_a_stop() {
             .iter()
             .all(|reason| reason.describe(&view).contains(':'))
     );
-    let handing_over = expected[2].describe(&view);
+    let handing_over = expected[1].describe(&view);
     assert!(
         handing_over.starts_with("the node has yet to drain 2 token ranges"),
         "{handing_over}"

@@ -43,11 +43,14 @@ impl Oracle {
         }
     }
 
-    /// The kind of `winner`, if it was acknowledged by a quorum before this write began, and the
-    /// write was sent with one timestamp and is its client's last of the key.
-    fn predecessor(&self, op: u64, own: Version, winner: Version) -> Option<Kind> {
-        let pending = self.pending.get(&op)?;
-        let key = self.keys.get(&pending.key)?;
+    /// Whether `winner` was acknowledged by a quorum before this write began, and the write was
+    /// sent with one timestamp and is its client's last of the key.
+    fn is_predecessor(&self, op: u64, own: Version, winner: Version) -> bool {
+        let pending = self.pending.get(&op);
+        let Some((pending, key)) = pending.and_then(|one| Some((one, self.keys.get(&one.key)?)))
+        else {
+            return false;
+        };
         let mut facts = pending.floor.iter();
         let precedes = facts
             .any(|(needs, fact)| fact.fresh.0 == winner && needs.is_majority(key.replica_count));
@@ -55,11 +58,8 @@ impl Oracle {
             *version != own && version.writer == own.writer && *by >= op
         };
         let is_close = winner.stamp.millis() <= own.stamp.millis() + CLOSE_MS;
-        let is_due = precedes && is_close && !key.versions.iter().any(is_rival);
-        key.versions
-            .get(&winner)
-            .map(|(_, kind)| *kind)
-            .filter(|_| is_due)
+        let is_known = key.versions.contains_key(&winner);
+        precedes && is_close && is_known && !key.versions.iter().any(is_rival)
     }
 }
 
@@ -68,19 +68,11 @@ impl World {
     pub(crate) fn check_order(&mut self, client: usize, op: u64, done: &WriteDone) {
         let at = &self.clients[client];
         let running = &at.operations[&op];
-        let is_ordered = matches!(running.machine, Machine::Write(_))
-            && running.level == Some(Level::Quorum)
-            && !at.core.clock.yields_within_skew;
+        let is_ordered =
+            matches!(running.machine, Machine::Write(_)) && running.level == Some(Level::Quorum);
         let winner = done.superseded.filter(|_| is_ordered);
-        let Some(kind) = winner.and_then(|other| self.oracle.predecessor(op, done.version, other))
-        else {
+        if !winner.is_some_and(|other| self.oracle.is_predecessor(op, done.version, other)) {
             return;
-        };
-        let sent = self.oracle.begun.get(&done.version);
-        let is_put = sent.is_some_and(|(_, record)| record.head.kind == Kind::Value);
-        let was_unread = running.superseded == running.writes;
-        if is_put && kind == Kind::Tombstone && !was_unread && running.met_unknown {
-            return self.coverage.hit("exemption", "put_yields_to_a_delete");
         }
         let why = format!("write {op} loses to an earlier one: {done:?}");
         self.oracle.fail("order", why);

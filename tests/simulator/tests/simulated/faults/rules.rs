@@ -170,15 +170,6 @@ fn replicating_a_sibling_without_its_record_is_detected() {
 }
 
 #[test]
-fn cancelling_background_replication_early_is_detected() {
-    assert_detected(
-        6_000_000_000_469,
-        Fault::Client(Client::ReplicatedEarly),
-        &["spread"],
-    );
-}
-
-#[test]
 fn context_that_covers_unseen_siblings_is_detected() {
     assert_detected(
         9,
