@@ -96,7 +96,7 @@ build | test | run)
     # A toolchain of its own sees these only. What was built may lie elsewhere, and the files of the
     # tests' clusters do.
     mkdir -p "$home"
-    export SWIFT_ENV_BIND=$root:$target${ANNULET_SCENE_FOLDERS:+:$ANNULET_SCENE_FOLDERS}
+    export SWIFT_ENV_BIND=$root:$target${ANNULET_TESTBED_FOLDERS:+:$ANNULET_TESTBED_FOLDERS}
     # The servers of the short tier may load RocksDB and its libraries from the cache.
     [[ ! -f ${ROCKSDB_LIB_DIR:-}/librocksdb.so ]] || SWIFT_ENV_BIND+=:$(dirname "$ROCKSDB_LIB_DIR")
     # What the tests run.

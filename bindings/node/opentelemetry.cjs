@@ -170,7 +170,7 @@ function describeBatch(span, results = []) {
  * @param {unknown} error
  */
 function fail(span, error) {
-  const name = error instanceof Error ? error.name : '_OTHER'
+  const name = Error.isError(error) ? error.name : '_OTHER'
   span?.setAttribute('error.type', error instanceof AnnuletError ? error.code : name)
   span?.setStatus({ code: STATUS_ERROR })
 }

@@ -20,6 +20,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
 mod tests {
     use super::*;
     use annulet::Ttl;
+    use std::assert_matches;
 
     #[test]
     fn durations_are_numbers_with_a_unit_and_bare_numbers_are_seconds() {
@@ -80,8 +81,8 @@ mod tests {
 
     #[test]
     fn ttl_is_never_or_a_positive_duration() {
-        assert!(matches!(ttl("never"), Ok(Ttl::Never)));
-        assert!(matches!(ttl("90s"), Ok(Ttl::After(d)) if d.as_secs() == 90));
+        assert_matches!(ttl("never"), Ok(Ttl::Never));
+        assert_matches!(ttl("90s"), Ok(Ttl::After(d)) if d.as_secs() == 90);
         assert!(ttl("0").is_err());
     }
 }

@@ -136,7 +136,7 @@ impl Client {
     /// ```
     /// #[tokio::main]
     /// async fn main() -> annulet::Result<()> {
-    ///     # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    ///     # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     ///     let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     ///     let profiles = client.bucket("default");
     ///     profiles.put("connect:1", "Ada").await?;
@@ -159,7 +159,7 @@ impl Client {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// use annulet::{Client, Config, Level, Profile};
     ///
     /// let profile = Profile::find(None)?;
@@ -205,7 +205,7 @@ impl Client {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// let client = annulet::ConnectOptions::default().connect().await?;
     /// let cache = client.with_circuit_breaker(true).bucket("default");
     /// // In an outage, this is an immediate miss.

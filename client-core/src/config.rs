@@ -16,7 +16,7 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// use annulet::{Client, Config, Profile};
 /// use std::time::Duration;
 ///

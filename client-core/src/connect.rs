@@ -48,7 +48,7 @@ use std::time::Duration;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// use annulet::ConnectOptions;
 ///
 /// // The cluster and the credentials come from the environment.
@@ -117,7 +117,7 @@ impl ConnectOptions {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// use annulet::ConnectOptions;
     /// use std::time::Duration;
     ///

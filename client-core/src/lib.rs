@@ -4,7 +4,7 @@
 //! ```
 //! #[tokio::main]
 //! async fn main() -> annulet::Result<()> {
-//!     # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+//!     # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 //!     let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 //!     let profiles = client.bucket("default");
 //!     profiles.put("user:1", "Ada").await?;
@@ -50,7 +50,7 @@
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> annulet::Result<()> {
-//! # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+//! # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 //! # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 //! # let profiles = client.bucket("default");
 //! use annulet::{ErrorKind, Outcome};
@@ -124,7 +124,7 @@ macro_rules! connected {
     () => {
         r#" # #[tokio::main(flavor = "current_thread")]
  # async fn main() -> annulet::Result<()> {
- # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+ # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
  # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;"#
     };
 }

@@ -85,7 +85,7 @@ impl Profile {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// use annulet::{Client, Profile};
     ///
     /// // To use a path from the command line, pass it instead of `None`.

@@ -14,7 +14,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
@@ -223,7 +222,7 @@ impl Connection {
             // Not the path, because keys such as session ids are secrets.
             tracing::info!(%peer, %method, status = response.status().as_u16(), "request");
             allowed.send_replace(Some(limits.request_timeout));
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         });
         let mut is_idle = false;
         {

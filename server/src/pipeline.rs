@@ -67,7 +67,7 @@ use ranges::Ranges;
 use readers::{PageTurns, Readers};
 use served::{Current, ServedView};
 use shards::{Shards, Submitted, Writes};
-use split::{Split, is_repair_write};
+use split::Split;
 use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -250,10 +250,7 @@ impl Pipeline {
         let reading = flow
             .or(first.map(Flow::Bucket))
             .unwrap_or(Flow::Maintenance);
-        let mut split = Split::of(operations);
-        if split.mutations.iter().any(is_repair_write) && !self.disk().takes_repairs() {
-            split.refuse_repairs();
-        }
+        let mut split = Split::of(operations, || self.disk().takes_repairs());
         let mutations = take(&mut split.mutations);
         let cold = self.cold_writes(&mutations);
         let writing = if !cold.is_empty()

@@ -72,7 +72,7 @@ def settings(build: Build, work: Path) -> Iterator[str]:
     crates = ["cli/src", "client-core/src", "server/src"]
     variables = literals(build, r"ANNULET_[A-Z_]+|RUST_LOG", *crates)
     # Only the client's examples read that variable.
-    yield from (f"environment: {name}" for name in variables - {"ANNULET_SCENE"})
+    yield from (f"environment: {name}" for name in variables - {"ANNULET_TESTBED"})
 
 
 def rust(build: Build) -> Iterator[str]:

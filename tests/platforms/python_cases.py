@@ -14,8 +14,8 @@ import annulet.testing
 from conformance import Runner
 
 
-async def run_cases(scene, cases, name, module):
-    runner, failures = Runner(scene, name, module), 0
+async def run_cases(testbed, cases, name, module):
+    runner, failures = Runner(testbed, name, module), 0
     for number, case in enumerate(cases):
         try:
             await runner.run_case(number, case)
@@ -52,15 +52,15 @@ def check_windows(profile):
 
 
 def main():
-    scene = json.loads(Path(os.environ["ANNULET_SCENE"]).read_text())
-    cases = json.loads(Path(scene["cases"]).read_text(encoding="utf-8"))["cases"]
+    testbed = json.loads(Path(os.environ["ANNULET_TESTBED"]).read_text())
+    cases = json.loads(Path(testbed["cases"]).read_text(encoding="utf-8"))["cases"]
     if sys.platform == "win32":
-        check_windows(scene["profiles"]["main"])
-    failures = asyncio.run(run_cases(scene, cases, "python", annulet))
+        check_windows(testbed["profiles"]["main"])
+    failures = asyncio.run(run_cases(testbed, cases, "python", annulet))
     # The last case has killed its node, so the second run gets the spare one.
     for kind in ("profiles", "servers"):
-        scene[kind]["doomed"] = scene[kind]["spare"]
-    return failures + asyncio.run(run_cases(scene, cases, "python-sync", annulet.sync))
+        testbed[kind]["doomed"] = testbed[kind]["spare"]
+    return failures + asyncio.run(run_cases(testbed, cases, "python-sync", annulet.sync))
 
 
 sys.exit(bool(main()))

@@ -24,15 +24,15 @@ PLATFORMS = {
     "musl": ("musllinux_1_2_x86_64", "linux-x64-musl"),
     "windows": ("win_amd64", "win32-x64"),
 }
-SCENE = json.loads(Path(os.environ["ANNULET_SCENE"]).read_text())
+TESTBED = json.loads(Path(os.environ["ANNULET_TESTBED"]).read_text())
 
 
 class SignalRelay(socketserver.StreamRequestHandler):
-    """Signals a node of the scene for a program under Wine, which cannot."""
+    """Signals a node of the testbed for a program under Wine, which cannot."""
 
     def handle(self):
         process, name = self.rfile.readline().decode().split()
-        assert int(process) in SCENE["servers"].values()
+        assert int(process) in TESTBED["servers"].values()
         send(int(process), name)
         self.wfile.write(b"\n")
 
@@ -60,7 +60,7 @@ def install_node(packages, platform, project):
     manifest = json.loads((project / "package/package.json").read_text())
     assert (manifest["os"], manifest["cpu"], manifest.get("libc", [])) == ([system], [cpu], libc)
     (project / "package").rename(project / "node_modules" / manifest["name"])
-    for file in ["conformance.mjs", "conformance.test.mjs", "scene.mjs"]:
+    for file in ["conformance.mjs", "conformance.test.mjs", "testbed.mjs"]:
         shutil.copy(BINDINGS / "node/test" / file, project)
     return "conformance.test.mjs"
 
@@ -77,14 +77,14 @@ def main(packages, system, language):
         else:
             program = install_node(Path(packages), platform, project)
         threading.Thread(target=relay.serve_forever, daemon=True).start()
-        scene, log = project / "scene.json", project / "log"
-        scene.write_text(json.dumps(SCENE | {"signal_relay": relay.server_address[1]}))
+        testbed, log = project / "testbed.json", project / "log"
+        testbed.write_text(json.dumps(TESTBED | {"signal_relay": relay.server_address[1]}))
         # Under Wine, Node cannot write to a pipe.
         with log.open("w") as output:
             done = subprocess.run(
                 [HERE / "system.sh", "run", system, language, program],
                 cwd=project,
-                env=os.environ | {"ANNULET_SCENE": str(scene)},
+                env=os.environ | {"ANNULET_TESTBED": str(testbed)},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

@@ -13,7 +13,7 @@ import {
   setElements,
   setOf,
 } from 'annulet'
-import { profile } from './scene.mjs'
+import { profile } from './testbed.mjs'
 
 let client
 let bucket

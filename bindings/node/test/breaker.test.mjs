@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'annulet'
-import { scene, whileStopped } from './scene.mjs'
+import { testbed, whileStopped } from './testbed.mjs'
 
 test('calls fail unsent in an outage, and succeed after it', { timeout: 60_000 }, async (t) => {
-  const profile = scene.profiles.lonely
+  const profile = testbed.profiles.lonely
   const client = await connect({ profile, timeoutMs: 300, circuitBreaker: true })
   t.after(() => client.close())
   const bucket = client.bucket('default')

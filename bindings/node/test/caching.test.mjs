@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import { after, test } from 'node:test'
 import { connect } from 'annulet'
-import { profile, runScript } from './scene.mjs'
+import { profile, runScript } from './testbed.mjs'
 
 const DONE = { done: true, value: undefined }
 const client = await connect({ profile, timeoutMs: 30_000 })

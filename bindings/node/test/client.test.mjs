@@ -7,7 +7,7 @@ import { after, before, test } from 'node:test'
 import { MessageChannel, Worker } from 'node:worker_threads'
 import * as annulet from 'annulet'
 import { AnnuletError, connect } from 'annulet'
-import { move, profile, runScript, scene, send, whileStopped } from './scene.mjs'
+import { move, profile, runScript, testbed, send, whileStopped } from './testbed.mjs'
 
 let client
 before(async () => {
@@ -22,7 +22,7 @@ test('both ways of loading give the same classes', () => {
 })
 
 test('a call that is aborted stops, and the client goes on', async () => {
-  const lonely = await connect({ profile: scene.profiles.lonely })
+  const lonely = await connect({ profile: testbed.profiles.lonely })
   const bucket = lonely.bucket('single')
   await bucket.put('aborted', Buffer.from('v'))
   await whileStopped(async () => {
@@ -35,7 +35,7 @@ test('a call that is aborted stops, and the client goes on', async () => {
     await assert.rejects(limit, { name: 'TimeoutError' })
     const aborted = AbortSignal.abort(new Error('never mind'))
     await assert.rejects(bucket.get('aborted', { signal: aborted }), { message: 'never mind' })
-    const connecting = { profile: scene.profiles.lonely, signal: AbortSignal.timeout(100) }
+    const connecting = { profile: testbed.profiles.lonely, signal: AbortSignal.timeout(100) }
     await assert.rejects(connect(connecting), { name: 'TimeoutError' })
     await assert.rejects(bucket.get('aborted', { timeoutMs: 200 }), {
       name: 'AnnuletError',
@@ -57,11 +57,11 @@ test('what an aborted call has begun ends with it', async () => {
     const said = await runScript(
       `
       import { connect } from 'annulet'
-      import { scene, send } from './scene.mjs'
+      import { testbed, send } from './testbed.mjs'
       const client = await connect()
       const bucket = client.bucket('single')
       await bucket.get('aborted', { timeoutMs: 10_000 })
-      send(scene.servers.lonely, 'STOP')
+      send(testbed.servers.lonely, 'STOP')
       const options = { timeoutMs: 600_000, signal: AbortSignal.timeout(100) }
       await bucket.get('aborted', options).catch(({ name }) => console.log(name))
       const tell = () => {
@@ -70,11 +70,11 @@ test('what an aborted call has begun ends with it', async () => {
       }
       setTimeout(tell, 5_000).unref()
       `,
-      scene.profiles.lonely,
+      testbed.profiles.lonely,
     )
     assert.equal(said, 'TimeoutError\n')
   } finally {
-    send(scene.servers.lonely, 'CONT')
+    send(testbed.servers.lonely, 'CONT')
   }
 })
 
@@ -203,7 +203,7 @@ test('puts that are begun in one turn end as the last of them', async () => {
 })
 
 test('of calls that go together one is aborted without the others', async () => {
-  const lonely = await connect({ profile: scene.profiles.lonely })
+  const lonely = await connect({ profile: testbed.profiles.lonely })
   try {
     const bucket = lonely.bucket('single')
     await bucket.put('kept', Buffer.from('v'))
@@ -361,7 +361,7 @@ test('what a change forgets to give is no deletion', async () => {
 })
 
 test('the ring may change under a client that works', async () => {
-  const own = await connect({ profile: scene.profiles.moving })
+  const own = await connect({ profile: testbed.profiles.moving })
   const [bucket, strong] = [own.bucket('default'), own.bucket('strong')]
   const written = []
   let isOver = false
@@ -420,7 +420,7 @@ test('a scan is gone through by for await, and may be left early', async () => {
 test('a scan that is aborted lets go of what it fetches ahead', async (t) => {
   const native = createRequire(import.meta.url)('../native.cjs')
   const leave = t.mock.method(native.Scan.prototype, 'leave')
-  const lonely = await connect({ profile: scene.profiles.lonely })
+  const lonely = await connect({ profile: testbed.profiles.lonely })
   await whileStopped(async () => {
     const options = { timeoutMs: 60_000, signal: AbortSignal.timeout(100) }
     const walk = async () => {
@@ -498,7 +498,7 @@ test('a worker connects by the profile that its own environment names', async ()
 })
 
 test('a worker connects by the URL and the key that its own environment names', async () => {
-  const { seed, ca, cert, key_pem } = scene.settings
+  const { seed, ca, cert, key_pem } = testbed.settings
   const url = `annulet://${seed}/plain?${new URLSearchParams({ ca, cert })}`
   const script = `
     const { parentPort, workerData } = require('node:worker_threads')
@@ -542,15 +542,15 @@ test('the process ends at once by process.exit with calls under way', async () =
     runScript(
       `
       import { connect } from 'annulet'
-      process.kill(${scene.servers.lonely}, 'SIGCONT')
+      process.kill(${testbed.servers.lonely}, 'SIGCONT')
       const client = await connect()
       const bucket = client.bucket('single')
       await bucket.put('k', Buffer.from('v'))
-      process.kill(${scene.servers.lonely}, 'SIGSTOP')
+      process.kill(${testbed.servers.lonely}, 'SIGSTOP')
       for (let n = 0; n < 100; n++) bucket.get('k', { timeoutMs: 600_000 }).catch(() => {})
       setTimeout(() => { console.log('done'); process.exit(0) }, 200)
       `,
-      scene.profiles.lonely,
+      testbed.profiles.lonely,
     ),
   )
   assert.equal(said, 'done\n')

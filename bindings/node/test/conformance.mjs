@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AnnuletError, connect, counterAdd, counterTotal, setElements, setOf } from 'annulet'
-import { sendOrRelay } from './scene.mjs'
+import { sendOrRelay } from './testbed.mjs'
 
 /** A step with `until` polls for that phase, for at least two minutes. */
 const POLLS_MAX = 1_200
@@ -75,8 +75,8 @@ async function polled({ until }, fetchStatus) {
 }
 
 class Runner {
-  constructor(scene, run) {
-    this.scene = scene
+  constructor(testbed, run) {
+    this.testbed = testbed
     this.run = run
     this.clients = new Map()
     this.sessions = new Map()
@@ -177,11 +177,11 @@ class Runner {
     const expand = (given) =>
       Array.isArray(given)
         ? given.map(expand)
-        : given?.replace(/{(\w+)}/g, (_, name) => this.scene.settings[name])
+        : given?.replace(/{(\w+)}/g, (_, name) => this.testbed.settings[name])
     for (const name of ['url', 'seeds', 'ca', 'cert', 'key', 'address_map']) {
       options[camel(name)] = expand(step[name])
     }
-    return connect({ ...options, profile: this.scene.profiles[step.profile] })
+    return connect({ ...options, profile: this.testbed.profiles[step.profile] })
   }
 
   async act(step) {
@@ -206,7 +206,7 @@ class Runner {
       case 'close_watch':
         return this.watches.get(step.watch).close()
       case 'signal':
-        await sendOrRelay(this.scene.servers[step.server], step.signal)
+        await sendOrRelay(this.testbed.servers[step.server], step.signal)
         return undefined
       case 'session':
         this.sessions.set(step.session, client.session())
@@ -365,8 +365,8 @@ class Runner {
 }
 
 /** Makes a test of each case; they share a client. */
-export function testCases({ test, after }, scene, cases, run) {
-  const runner = new Runner(scene, run)
+export function testCases({ test, after }, testbed, cases, run) {
+  const runner = new Runner(testbed, run)
   for (const [number, { name, steps }] of cases.entries()) {
     test(name, async () => {
       if (!runner.clients.has('main')) {

@@ -2,6 +2,6 @@
 
 import { after, test } from 'node:test'
 import { testCases } from './conformance.mjs'
-import { cases, scene } from './scene.mjs'
+import { cases, testbed } from './testbed.mjs'
 
-testCases({ test, after }, scene, cases, 'node')
+testCases({ test, after }, testbed, cases, 'node')

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { profile, runScript } from './scene.mjs'
+import { profile, runScript } from './testbed.mjs'
 
 test('what the README shows runs', async () => {
   const text = readFileSync(new URL('../README.md', import.meta.url), 'utf8')

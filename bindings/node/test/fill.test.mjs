@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, setLogger } from 'annulet'
-import { profile, scene, whileStopped } from './scene.mjs'
+import { profile, testbed, whileStopped } from './testbed.mjs'
 
 async function connected(t, options) {
   const client = await connect({ profile, timeoutMs: 30_000, ...options })
@@ -36,7 +36,7 @@ test('errors are not cached, and a recursive call ends', { timeout: 60_000 }, as
 })
 
 test('an outage reaches the logger', async (t) => {
-  const client = await connected(t, { profile: scene.profiles.lonely, timeoutMs: 300 })
+  const client = await connected(t, { profile: testbed.profiles.lonely, timeoutMs: 300 })
   const warnings = []
   assert.throws(() => setLogger({}), TypeError)
   setLogger({ warn: (message) => warnings.push(message) })

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { profile, runScript } from './scene.mjs'
+import { profile, runScript } from './testbed.mjs'
 
 /**
  * Runs `body` in a process that must exit by itself. It tracks async resources as Jest's
@@ -12,7 +12,7 @@ async function check(body) {
   const script = `
     import { createHook } from 'node:async_hooks'
     import { setImmediate } from 'node:timers/promises'
-    import { scene } from './scene.mjs'
+    import { testbed } from './testbed.mjs'
 
     const open = new Map()
     // The test waits with immediates. CustomGC belongs to napi-rs, and Jest ignores it.
@@ -54,7 +54,7 @@ test('a closed client leaves no handle, and the next client works', () =>
   `))
 
 test('a failed connect leaves no handle', () =>
-  check('await connect({ profile: scene.profiles.missing }).catch(() => {})'))
+  check('await connect({ profile: testbed.profiles.missing }).catch(() => {})'))
 
 test('a closed adapter leaves no handle', () =>
   check(`

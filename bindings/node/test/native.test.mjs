@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { profile, runScript } from './scene.mjs'
+import { profile, runScript } from './testbed.mjs'
 
 test('whoever has no native module is told where one comes from', async () => {
   const said = (name, value) =>

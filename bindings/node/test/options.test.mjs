@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { connect } from 'annulet'
-import { profile } from './scene.mjs'
+import { profile } from './testbed.mjs'
 
 const client = await connect({ profile, timeoutMs: 30_000 })
 const bucket = client.bucket('plain')

@@ -7,7 +7,7 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { connect } from 'annulet'
-import { profile, runScript } from './scene.mjs'
+import { profile, runScript } from './testbed.mjs'
 
 const patient = { timeoutMs: 30_000 }
 let client, plain, strong

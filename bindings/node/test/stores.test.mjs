@@ -12,10 +12,10 @@ import { connect, setLogger } from 'annulet'
 import { RateLimitStore } from 'annulet/express-rate-limit'
 import { sessionStore } from 'annulet/express-session'
 import { KeyvStore } from 'annulet/keyv'
-import { profile, scene, whileStopped } from './scene.mjs'
+import { profile, testbed, whileStopped } from './testbed.mjs'
 
 const session = { Store: EventEmitter }
-const unreachable = { profile: scene.profiles.unreachable, timeoutMs: 100 }
+const unreachable = { profile: testbed.profiles.unreachable, timeoutMs: 100 }
 let client
 before(async () => {
   client = await connect({ profile, timeoutMs: 30_000 })
@@ -126,7 +126,7 @@ test('a store recovers from a missing profile and from servers that are down', a
   const emitted = []
   store.on('error', ({ code }) => emitted.push(code))
   await assert.rejects(store.get('k'), { code: 'InvalidInput' })
-  copyFileSync(scene.profiles.lonely, profile)
+  copyFileSync(testbed.profiles.lonely, profile)
   await whileStopped(() => assert.rejects(store.get('k'), { retryable: true }))
   assert.equal(emitted.length, 2)
   const deadline = Date.now() + 30_000

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
 import * as annulet from 'annulet'
-import { profile } from './scene.mjs'
+import { profile } from './testbed.mjs'
 
 const read = (name) => readFileSync(new URL(`../${name}`, import.meta.url), 'utf8')
 const types = read('index.d.ts')

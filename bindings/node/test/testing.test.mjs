@@ -11,11 +11,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { startCluster } from 'annulet/testing'
-import { scene } from './scene.mjs'
+import { testbed } from './testbed.mjs'
 
 const PATIENCE_MS = 60_000
 const here = fileURLToPath(new URL('..', import.meta.url))
-const [binary] = scene.move
+const [binary] = testbed.move
 const [projects, { PATH }] = [join(tmpdir(), 'annulet-project-'), process.env]
 let project
 

@@ -64,11 +64,11 @@ fn answer<T: IntoPython>(done: T) -> Answer {
 /// A pending call. It does nothing until it is started.
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Operation {
-    state: Mutex<State>,
+    state: Mutex<OperationState>,
     undo: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
-enum State {
+enum OperationState {
     Ready(Work),
     Running(Call),
     Taken,
@@ -83,7 +83,7 @@ impl Operation {
 
     pub(crate) fn of(work: Work) -> Self {
         Self {
-            state: Mutex::new(State::Ready(work)),
+            state: Mutex::new(OperationState::Ready(work)),
             undo: None,
         }
     }
@@ -96,14 +96,14 @@ impl Operation {
 
     /// No Python code may run under this lock. It could release the GIL to a thread that then
     /// blocks on the lock.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, OperationState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take(&self) -> PyResult<Work> {
         let mut state = self.lock();
-        match std::mem::replace(&mut *state, State::Taken) {
-            State::Ready(work) => Ok(work),
+        match std::mem::replace(&mut *state, OperationState::Taken) {
+            OperationState::Ready(work) => Ok(work),
             other => {
                 *state = other;
                 Err(PyRuntimeError::new_err("the operation was already started"))
@@ -131,13 +131,13 @@ impl Operation {
             return Ok(future);
         }
         let (future, call) = Port::begin(&port, event_loop, work)?;
-        *self.lock() = State::Running(call);
+        *self.lock() = OperationState::Running(call);
         Ok(future)
     }
 
     /// Cancels the operation, whose caller will not receive the result.
     fn cancel(&self) {
-        if let State::Running(call) = &*self.lock() {
+        if let OperationState::Running(call) = &*self.lock() {
             call.cancel();
         }
         if let Some(undo) = &self.undo {

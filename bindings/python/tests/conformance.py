@@ -46,8 +46,8 @@ def seconds(ms: Any) -> float | None:
 class Runner:
     """Runs steps with either client. `settle` awaits a call's result if it is awaitable."""
 
-    def __init__(self, scene: dict[str, Any], run: str, module: Any) -> None:
-        self.scene = scene
+    def __init__(self, testbed: dict[str, Any], run: str, module: Any) -> None:
+        self.testbed = testbed
         self.run = run
         self.module = module
         self.clients: dict[str, Any] = {}
@@ -198,14 +198,14 @@ class Runner:
             if f"{name}_ms" in step:
                 options[name] = seconds(step[f"{name}_ms"])
         if "profile" in step:
-            options["profile"] = self.scene["profiles"][step["profile"]]
+            options["profile"] = self.testbed["profiles"][step["profile"]]
         return await self.settle(self.module.connect(**options))
 
     def expanded(self, setting: Any) -> Any:
         """A connection setting, with the fixture's values in place of `{NAME}`."""
         if isinstance(setting, list):
             return [self.expanded(one) for one in setting]
-        return setting.format_map(self.scene["settings"])
+        return setting.format_map(self.testbed["settings"])
 
     async def act(self, step: Step) -> Any:
         do = step["do"]
@@ -229,8 +229,8 @@ class Runner:
         if do in ("next", "close_watch"):
             return await self.in_watch(do, self.watches[step["watch"]])
         if do == "signal":
-            process = self.scene["servers"][step["server"]]
-            if relay := self.scene.get("signal_relay"):
+            process = self.testbed["servers"][step["server"]]
+            if relay := self.testbed.get("signal_relay"):
                 relay_signal(relay, process, step["signal"])
             else:
                 send(process, step["signal"])

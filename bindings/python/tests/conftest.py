@@ -11,14 +11,14 @@ import pytest
 
 
 @pytest.fixture(scope="session")
-def scene() -> dict[str, Any]:
+def testbed() -> dict[str, Any]:
     """The fixture's description: server PIDs, profile paths and the conformance cases."""
-    found: dict[str, Any] = json.loads(Path(os.environ["ANNULET_SCENE"]).read_text())
+    found: dict[str, Any] = json.loads(Path(os.environ["ANNULET_TESTBED"]).read_text())
     return found
 
 
 @pytest.fixture(scope="session")
-def profile(scene: dict[str, Any]) -> str:
+def profile(testbed: dict[str, Any]) -> str:
     """The profile of the cluster of three servers."""
-    main: str = scene["profiles"]["main"]
+    main: str = testbed["profiles"]["main"]
     return main

@@ -35,9 +35,9 @@ def has_stopped(thread: Path) -> bool:
 
 
 @contextmanager
-def stopped(scene: dict[str, Any]) -> Iterator[None]:
+def stopped(testbed: dict[str, Any]) -> Iterator[None]:
     """Pauses the server of the single-node cluster for the duration of the block."""
-    process = scene["servers"]["lonely"]
+    process = testbed["servers"]["lonely"]
     send(process, "STOP")
     try:
         yield

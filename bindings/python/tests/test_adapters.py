@@ -141,8 +141,8 @@ def test_mistakes_in_the_settings_are_reported() -> None:
             django_cache("annulet:///carts", "", MAX_ENTRIES=1).set("k", value)
 
 
-def test_an_adapter_is_created_without_servers(scene: dict[str, Any]) -> None:
-    options = {"profile": scene["profiles"]["unreachable"], "timeout": 0.05}
+def test_an_adapter_is_created_without_servers(testbed: dict[str, Any]) -> None:
+    options = {"profile": testbed["profiles"]["unreachable"], "timeout": 0.05}
     storage = AnnuletStorage("annulet:///strong", wrap_exceptions=True, **options)
     assert not storage.check()
     with pytest.raises(StorageError):
@@ -151,21 +151,21 @@ def test_an_adapter_is_created_without_servers(scene: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("has_breaker", [True, False])
 def test_adapters_stop_waiting_for_a_hung_cluster_by_default(
-    scene: dict[str, Any], has_breaker: bool
+    testbed: dict[str, Any], has_breaker: bool
 ) -> None:
     def is_rejected(adapter: Any) -> bool:
         with pytest.raises((annulet.Timeout, annulet.Unavailable)) as failure:
             adapter.get("k")
         return "circuit breaker" in failure.value.message
 
-    options = {"profile": scene["profiles"]["lonely"], "timeout": 0.1}
+    options = {"profile": testbed["profiles"]["lonely"], "timeout": 0.1}
     options |= {} if has_breaker else {"circuit_breaker": False}
     adapters = [
         django_cache("", "", **options),
         CachelibCache(**options),
         AnnuletStorage(**options),
     ]
-    with stopped(scene):
+    with stopped(testbed):
         assert any(map(is_rejected, adapters * (20 if has_breaker else 1))) == has_breaker
         assert list(map(is_rejected, adapters)) == [has_breaker] * 3
 

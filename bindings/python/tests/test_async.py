@@ -26,13 +26,13 @@ SOON = 5.0
 
 
 def test_a_cancelled_task_stops_its_call_and_leaves_the_client_usable(
-    scene: dict[str, Any],
+    testbed: dict[str, Any],
 ) -> None:
     async def main() -> None:
-        async with annulet.connect(profile=scene["profiles"]["lonely"]) as client:
+        async with annulet.connect(profile=testbed["profiles"]["lonely"]) as client:
             bucket = client.bucket("single")
             await bucket.put("cancelled", b"v")
-            with stopped(scene):
+            with stopped(testbed):
                 began = time.monotonic()
                 task = asyncio.create_task(bucket.get("cancelled", timeout=60))
                 await asyncio.sleep(0.1)
@@ -136,12 +136,12 @@ def test_an_operation_is_given_up_although_its_loop_is_closed() -> None:
     assert operation.given_up
 
 
-def test_an_operation_that_is_given_up_is_over_at_once(scene: dict[str, Any]) -> None:
+def test_an_operation_that_is_given_up_is_over_at_once(testbed: dict[str, Any]) -> None:
     async def main() -> None:
-        async with annulet.connect(profile=scene["profiles"]["lonely"]) as client:
+        async with annulet.connect(profile=testbed["profiles"]["lonely"]) as client:
             bucket = client.bucket("single")
             await bucket.put("given up", b"v")
-            with stopped(scene):
+            with stopped(testbed):
                 operation = native(bucket).get("given up", None, 60, False)
                 future = operation.begin()
                 operation.cancel()
@@ -416,13 +416,13 @@ def test_changes_and_merges_may_be_awaited(profile: str) -> None:
     asyncio.run(main())
 
 
-def test_the_ring_may_change_under_a_client_that_works(scene: dict[str, Any]) -> None:
+def test_the_ring_may_change_under_a_client_that_works(testbed: dict[str, Any]) -> None:
     def move() -> None:
         # Generous enough for a busy machine, so that only a hang times out.
-        subprocess.run(scene["move"], stdout=subprocess.DEVNULL, check=True, timeout=240)
+        subprocess.run(testbed["move"], stdout=subprocess.DEVNULL, check=True, timeout=240)
 
     async def main() -> None:
-        async with annulet.connect(profile=scene["profiles"]["moving"]) as client:
+        async with annulet.connect(profile=testbed["profiles"]["moving"]) as client:
             bucket, strong = client.bucket("default"), client.bucket("strong")
             written: set[bytes] = set()
             moving = asyncio.create_task(asyncio.to_thread(move))

@@ -31,8 +31,8 @@ NEAR = {"max_stale": 3600, "max_bytes": 1 << 20}
 
 
 @pytest.fixture(scope="module")
-def url(scene: dict[str, Any]) -> Iterator[str]:
-    with annulet.sync.connect(profile=scene["profiles"]["main"], timeout=30) as admin:
+def url(testbed: dict[str, Any]) -> Iterator[str]:
+    with annulet.sync.connect(profile=testbed["profiles"]["main"], timeout=30) as admin:
         admin.create_bucket("evicting", cache=64 << 20)
         yield "annulet:///evicting?timeout_ms=30000"
         admin.delete_bucket("evicting")
@@ -77,8 +77,8 @@ def test_cache_page_renders_a_page_once(url: str, near: Any) -> None:
     assert pages == [b"0", b"1", b"0"]
 
 
-def test_a_near_cache_is_off_by_default_and_shared_by_backends(scene: dict[str, Any]) -> None:
-    options: dict[str, Any] = {"profile": scene["profiles"]["lonely"], "timeout": 2}
+def test_a_near_cache_is_off_by_default_and_shared_by_backends(testbed: dict[str, Any]) -> None:
+    options: dict[str, Any] = {"profile": testbed["profiles"]["lonely"], "timeout": 2}
     near: dict[str, Any] = {**options, "near_cache": NEAR}
 
     def read() -> None:
@@ -89,7 +89,7 @@ def test_a_near_cache_is_off_by_default_and_shared_by_backends(scene: dict[str, 
         assert cachelib.get_many("b", "c") == [None, None]
 
     read()
-    with stopped(scene):
+    with stopped(testbed):
         read()
         for cache in (DjangoCache("", {"OPTIONS": options}), CachelibCache(**options)):
             with pytest.raises(OUTAGE):

@@ -21,27 +21,28 @@ NUMBERED = pytest.mark.parametrize("number", range(len(CASES)), ids=[c["name"] f
 Run = tuple[Any, Runner]
 
 
-def running(scene: dict[str, Any], name: str, module: Any) -> Iterator[Run]:
+def running(testbed: dict[str, Any], name: str, module: Any) -> Iterator[Run]:
     # `asyncio.Runner` came with Python 3.11.
     loop = asyncio.new_event_loop()
-    runner = Runner(scene, name, module)
+    runner = Runner(testbed, name, module)
     yield loop, runner
     loop.run_until_complete(runner.close())
     loop.close()
 
 
 @pytest.fixture(scope="module")
-def for_asyncio(scene: dict[str, Any]) -> Iterator[Run]:
-    yield from running(scene, "python", annulet)
+def for_asyncio(testbed: dict[str, Any]) -> Iterator[Run]:
+    yield from running(testbed, "python", annulet)
 
 
 @pytest.fixture(scope="module")
-def blocking(scene: dict[str, Any]) -> Iterator[Run]:
+def blocking(testbed: dict[str, Any]) -> Iterator[Run]:
     # The last case kills a server. The async run has killed its own, so this run uses the spare.
     spare = {
-        kind: {**scene[kind], "doomed": scene[kind]["spare"]} for kind in ("profiles", "servers")
+        kind: {**testbed[kind], "doomed": testbed[kind]["spare"]}
+        for kind in ("profiles", "servers")
     }
-    yield from running({**scene, **spare}, "python-sync", annulet.sync)
+    yield from running({**testbed, **spare}, "python-sync", annulet.sync)
 
 
 @NUMBERED

@@ -160,16 +160,16 @@ def test_recursion_does_not_wait_for_itself(pages: annulet.sync.Bucket) -> None:
 
 
 def test_an_outage_computes_and_is_logged(
-    scene: dict[str, Any], caplog: pytest.LogCaptureFixture
+    testbed: dict[str, Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
         async def compute() -> str:
             await asyncio.to_thread(await_misses, [client], 20)
             return "page"
 
-        async with annulet.connect(profile=scene["profiles"]["lonely"], timeout=0.3) as client:
+        async with annulet.connect(profile=testbed["profiles"]["lonely"], timeout=0.3) as client:
             bucket = client.bucket("default")
-            with stopped(scene):
+            with stopped(testbed):
                 calls = (bucket.get_or_compute("secret", compute) for _ in range(20))
                 entries = await asyncio.gather(*calls)
             assert {(entry.text(), entry.version) for entry in entries} == {("page", "")}

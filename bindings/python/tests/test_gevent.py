@@ -7,7 +7,7 @@ from typing import Any
 from test_processes import run
 
 
-def test_other_greenlets_run_while_a_call_waits(scene: dict[str, Any]) -> None:
+def test_other_greenlets_run_while_a_call_waits(testbed: dict[str, Any]) -> None:
     # Only another greenlet resumes the server, so a call that blocks the thread times out.
     script = f"""
         import annulet.sync
@@ -17,7 +17,7 @@ def test_other_greenlets_run_while_a_call_waits(scene: dict[str, Any]) -> None:
         from annulet.cachelib import AnnuletCache
         from servers import send
 
-        server = {scene["servers"]["lonely"]}
+        server = {testbed["servers"]["lonely"]}
         client = annulet.sync.connect(timeout=20)
         bucket, strong = client.bucket("single"), client.bucket("register")
         cache = AnnuletCache("annulet:///single", timeout=20)
@@ -45,7 +45,7 @@ def test_other_greenlets_run_while_a_call_waits(scene: dict[str, Any]) -> None:
         # Nothing keeps the hub alive.
         assert gevent.wait()
     """
-    assert run(script, scene["profiles"]["lonely"]) == f"{[True] * 5}\n"
+    assert run(script, testbed["profiles"]["lonely"]) == f"{[True] * 5}\n"
 
 
 def test_calls_work_in_many_greenlets_in_threads_in_the_hub_and_after_a_fork(profile: str) -> None:

@@ -30,8 +30,8 @@ os.wait()
 """
 
 
-def test_a_forked_process_opens_its_own_breaker(scene: dict[str, Any]) -> None:
-    command = [sys.executable, "-c", PROGRAM, scene["profiles"]["lonely"]]
-    with stopped(scene):
+def test_a_forked_process_opens_its_own_breaker(testbed: dict[str, Any]) -> None:
+    command = [sys.executable, "-c", PROGRAM, testbed["profiles"]["lonely"]]
+    with stopped(testbed):
         output = subprocess.check_output(command, text=True, timeout=PATIENCE)
     assert output.splitlines() == ["True not_applied"] * 2

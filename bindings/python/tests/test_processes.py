@@ -204,9 +204,9 @@ def test_a_loop_that_goes_on_in_a_forked_child_is_told_so(profile: str) -> None:
 
 
 def test_a_call_under_way_at_a_fork_ends_in_the_child_and_goes_on_in_the_parent(
-    scene: dict[str, Any],
+    testbed: dict[str, Any],
 ) -> None:
-    process = scene["servers"]["lonely"]
+    process = testbed["servers"]["lonely"]
     try:
         said = run(
             f"""
@@ -236,22 +236,22 @@ def test_a_call_under_way_at_a_fork_ends_in_the_child_and_goes_on_in_the_parent(
             send({process}, "CONT")
             print(loop.run_until_complete(task).value)
             """,
-            scene["profiles"]["lonely"],
+            testbed["profiles"]["lonely"],
         )
     finally:
         send(process, "CONT")
     assert said == "7\nb'v'\n"
 
 
-def test_a_handler_of_a_signal_may_make_calls_itself(scene: dict[str, Any]) -> None:
-    process = scene["servers"]["lonely"]
+def test_a_handler_of_a_signal_may_make_calls_itself(testbed: dict[str, Any]) -> None:
+    process = testbed["servers"]["lonely"]
     said = run(
         f"""
         import signal
         import annulet.sync
         from servers import send
 
-        other = annulet.sync.connect(profile={scene["profiles"]["main"]!r})
+        other = annulet.sync.connect(profile={testbed["profiles"]["main"]!r})
         with annulet.sync.connect() as client:
             bucket = client.bucket("single")
             bucket.put("handled", b"v")
@@ -267,15 +267,15 @@ def test_a_handler_of_a_signal_may_make_calls_itself(scene: dict[str, Any]) -> N
             print(bucket.get("handled", timeout=30).value)
         other.close()
         """,
-        scene["profiles"]["lonely"],
+        testbed["profiles"]["lonely"],
     )
     assert said == "handled\nb'v'\n"
 
 
 def test_a_handler_of_a_signal_may_go_on_with_the_scan_that_it_interrupted(
-    scene: dict[str, Any],
+    testbed: dict[str, Any],
 ) -> None:
-    process = scene["servers"]["lonely"]
+    process = testbed["servers"]["lonely"]
     try:
         said = run(
             f"""
@@ -299,15 +299,15 @@ def test_a_handler_of_a_signal_may_go_on_with_the_scan_that_it_interrupted(
                 found += list(scan)
                 print(sorted(found) == sorted(bucket.scan()))
             """,
-            scene["profiles"]["lonely"],
+            testbed["profiles"]["lonely"],
         )
     finally:
         send(process, "CONT")
     assert said == "True\n"
 
 
-def test_a_handler_of_a_signal_may_fork(scene: dict[str, Any]) -> None:
-    process = scene["servers"]["lonely"]
+def test_a_handler_of_a_signal_may_fork(testbed: dict[str, Any]) -> None:
+    process = testbed["servers"]["lonely"]
     try:
         said = run(
             f"""
@@ -335,7 +335,7 @@ def test_a_handler_of_a_signal_may_fork(scene: dict[str, Any]) -> None:
                 # In the child, which is in the middle of the call as well.
                 os._exit(7 if "fork" in str(error) else 3)
             """,
-            scene["profiles"]["lonely"],
+            testbed["profiles"]["lonely"],
         )
     finally:
         send(process, "CONT")
@@ -401,9 +401,9 @@ def test_a_value_that_is_too_long_is_refused_where_there_is_no_memory_for_it(pro
     assert said.startswith("the value is 2147483648 bytes long: the limit is ")
 
 
-def test_the_interpreter_ends_whatever_is_under_way(scene: dict[str, Any]) -> None:
+def test_the_interpreter_ends_whatever_is_under_way(testbed: dict[str, Any]) -> None:
     began = time.monotonic()
-    process = scene["servers"]["lonely"]
+    process = testbed["servers"]["lonely"]
     send(process, "STOP")
     try:
         # A client that is dropped, one that is kept, and calls whose server does not answer.
@@ -438,7 +438,7 @@ def test_the_interpreter_ends_whatever_is_under_way(scene: dict[str, Any]) -> No
 
             asyncio.run(under_way())
             """,
-            scene["profiles"]["lonely"],
+            testbed["profiles"]["lonely"],
         )
     finally:
         send(process, "CONT")
@@ -447,9 +447,9 @@ def test_the_interpreter_ends_whatever_is_under_way(scene: dict[str, Any]) -> No
 
 
 def test_threads_that_wait_do_no_harm_when_the_interpreter_has_ended(
-    scene: dict[str, Any],
+    testbed: dict[str, Any],
 ) -> None:
-    process = scene["servers"]["lonely"]
+    process = testbed["servers"]["lonely"]
     try:
         said = run(
             f"""
@@ -475,7 +475,7 @@ def test_threads_that_wait_do_no_harm_when_the_interpreter_has_ended(
             libc.__cxa_atexit(libc.usleep, 300_000, None)
             print("done")
             """,
-            scene["profiles"]["lonely"],
+            testbed["profiles"]["lonely"],
         )
     finally:
         send(process, "CONT")
@@ -543,7 +543,7 @@ def test_only_the_first_interpreter_can_import_the_package(
     assert "single-interpreter" in second
 
 
-def test_a_call_that_blocks_heeds_an_interrupt(scene: dict[str, Any]) -> None:
+def test_a_call_that_blocks_heeds_an_interrupt(testbed: dict[str, Any]) -> None:
     script = """
         import annulet.sync, signal, sys
         # Whoever runs the tests in the background may have it ignored.
@@ -560,13 +560,13 @@ def test_a_call_that_blocks_heeds_an_interrupt(scene: dict[str, Any]) -> None:
     """
     with subprocess.Popen(
         [sys.executable, "-c", textwrap.dedent(script)],
-        env={**os.environ, "ANNULET_PROFILE": scene["profiles"]["lonely"]},
+        env={**os.environ, "ANNULET_PROFILE": testbed["profiles"]["lonely"]},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
     ) as child:
         try:
-            interrupt(child, scene["servers"]["lonely"])
+            interrupt(child, testbed["servers"]["lonely"])
         finally:
             child.kill()
 

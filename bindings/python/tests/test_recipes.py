@@ -156,9 +156,9 @@ CHECKS = {
 
 
 @pytest.fixture(scope="module")
-def degraded(scene: dict[str, Any]) -> Iterator[str]:
+def degraded(testbed: dict[str, Any]) -> Iterator[str]:
     """The profile of a cluster with the recipes' buckets, and two of three nodes."""
-    binary = scene["move"][0]
+    binary = testbed["move"][0]
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("ANNULET_BIN", binary)
         with local_cluster() as cluster:

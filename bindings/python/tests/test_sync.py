@@ -42,10 +42,10 @@ def test_threads_may_share_a_scan(profile: str) -> None:
         assert ours == sorted(f"scanned/{number}".encode() for number in range(300))
 
 
-def test_other_threads_go_on_while_a_call_waits(scene: dict[str, Any]) -> None:
-    process = scene["servers"]["lonely"]
+def test_other_threads_go_on_while_a_call_waits(testbed: dict[str, Any]) -> None:
+    process = testbed["servers"]["lonely"]
     found: list[bytes] = []
-    with annulet.sync.connect(profile=scene["profiles"]["lonely"]) as client:
+    with annulet.sync.connect(profile=testbed["profiles"]["lonely"]) as client:
         bucket = client.bucket("single")
         bucket.put("waited for", b"v")
 

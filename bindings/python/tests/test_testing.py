@@ -24,14 +24,14 @@ PACKAGE = Path(__file__).parents[1]
 
 @pytest.fixture(autouse=True)
 def project(
-    scene: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    testbed: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Path]:
     """An empty project with the plugin. No test may leave a process or a temporary file."""
     temporary, site = tmp_path / "temporary files", tmp_path / "site"
     temporary.mkdir()
     site.mkdir()
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("ANNULET_BIN", scene["move"][0])
+    monkeypatch.setenv("ANNULET_BIN", testbed["move"][0])
     monkeypatch.setenv("PYTHONPATH", str(site))
     monkeypatch.setenv("TMPDIR", str(temporary))
     yield tmp_path

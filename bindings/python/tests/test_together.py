@@ -44,12 +44,12 @@ def test_puts_of_one_turn_end_as_the_last_of_them(profile: str) -> None:
     asyncio.run(main())
 
 
-def test_of_calls_that_go_together_one_is_cancelled_alone(scene: dict[str, Any]) -> None:
+def test_of_calls_that_go_together_one_is_cancelled_alone(testbed: dict[str, Any]) -> None:
     async def main() -> None:
-        async with annulet.connect(profile=scene["profiles"]["lonely"]) as client:
+        async with annulet.connect(profile=testbed["profiles"]["lonely"]) as client:
             bucket = client.bucket("single")
             await bucket.put("not cancelled", b"v")
-            with stopped(scene):
+            with stopped(testbed):
                 calls = (bucket.get("not cancelled", timeout=60) for _ in range(5))
                 gets = [asyncio.create_task(call) for call in calls]
                 writes = (bucket.put(f"of five {at}", b"v", timeout=60) for at in range(5))

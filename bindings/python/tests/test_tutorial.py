@@ -20,9 +20,9 @@ DOCS = Path(__file__).parents[3] / "docs"
 
 
 @pytest.fixture(autouse=True)
-def terminal(scene: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def terminal(testbed: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An empty directory, with the binary and this Python on the PATH and no cluster configured."""
-    for program in (scene["move"][0], sys.executable):
+    for program in (testbed["move"][0], sys.executable):
         monkeypatch.setenv("PATH", str(Path(program).absolute().parent), prepend=os.pathsep)
     for name in [name for name in os.environ if name.startswith("ANNULET_")]:
         monkeypatch.delenv(name)

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Cancels one operation, whether or not it has started.
 #[derive(Default, uniffi::Object)]
 pub(crate) struct Token {
-    state: Mutex<State>,
+    state: Mutex<TokenState>,
 }
 
 #[derive(Default)]
-enum State {
+enum TokenState {
     #[default]
     Waiting,
     Running(Call),
@@ -27,8 +27,8 @@ impl Token {
     }
 
     fn cancel(&self) {
-        let before = std::mem::replace(&mut *self.lock(), State::Cancelled);
-        if let State::Running(call) = before {
+        let before = std::mem::replace(&mut *self.lock(), TokenState::Cancelled);
+        if let TokenState::Running(call) = before {
             call.cancel();
         }
     }
@@ -54,16 +54,16 @@ impl Token {
         start: impl FnOnce() -> annulet::Result<(F, Call)>,
     ) -> annulet::Result<F> {
         let mut state = self.lock();
-        if matches!(*state, State::Cancelled) {
+        if matches!(*state, TokenState::Cancelled) {
             return Err(Error::new(ErrorKind::Closed, "the operation was cancelled"));
         }
         let (future, call) = start()?;
-        *state = State::Running(call);
+        *state = TokenState::Running(call);
         Ok(future)
     }
 
     /// No panic can leave the state inconsistent, so poisoning needs no handling.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, TokenState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

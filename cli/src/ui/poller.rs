@@ -9,7 +9,6 @@ use annulet::admin::{MemberStatus, NodeId};
 use annulet::{Client, Error, ErrorKind};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -41,7 +40,7 @@ impl Poller {
         self.latest.borrow().clone()
     }
 
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         let mut asked_at_ms = self.asked_at_ms.subscribe();
         let mut timeline = Timeline::default();
         let mut sequence = 0;

@@ -33,7 +33,7 @@ pub use spec::BucketSpec;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// # let name = format!("example-options-{}", std::process::id());
 /// use annulet::{BucketOptions, Merge, Mode, Set};

@@ -191,7 +191,7 @@ impl Bucket {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let locks = client.bucket("strong");
     /// # let op_id = "00112233445566778899aabbccddeeff-2-18bcfe56800-1".parse()?;

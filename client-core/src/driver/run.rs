@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
 struct Cell<C: Coordinator> {
-    state: Mutex<State<C>>,
+    state: Mutex<RunState<C>>,
     deadline_ms: u64,
 }
 
@@ -29,7 +29,7 @@ enum CallerEvent<T> {
     Sooner(oneshot::Receiver<CallerEvent<T>>),
 }
 
-struct State<C: Coordinator> {
+struct RunState<C: Coordinator> {
     machine: C,
     /// `None` once the result has been sent.
     done: Option<oneshot::Sender<CallerEvent<C::Done>>>,
@@ -45,14 +45,14 @@ where
     C: Coordinator + Send + 'static,
     C::Done: Send,
 {
-    fn lock(&self) -> MutexGuard<'_, State<C>> {
+    fn lock(&self) -> MutexGuard<'_, RunState<C>> {
         self.state.lock()
     }
 
     /// Turns the coordinator's effects into actions, and schedules its next wake-up.
     fn apply_effects(
         self: &Arc<Self>,
-        state: &mut State<C>,
+        state: &mut RunState<C>,
         effects: Effects<C::Done>,
         out: &mut Vec<Out>,
     ) {
@@ -235,7 +235,7 @@ where
     C::Done: Send,
 {
     let (done, result) = oneshot::channel();
-    let state = State {
+    let state = RunState {
         machine,
         done: Some(done),
         armed_ms: 0,
@@ -247,7 +247,7 @@ where
             deadline_ms,
         }),
         shared: Arc::clone(shared),
-        over: false,
+        is_finished: false,
     };
     guard.start();
     (guard, result)
@@ -268,11 +268,11 @@ where
             event = &mut result => match event {
                 Ok(CallerEvent::Sooner(rest)) => result = rest,
                 Ok(CallerEvent::Done(done)) => {
-                    guard.over = true;
+                    guard.is_finished = true;
                     return done;
                 }
                 Err(_) => {
-                    guard.over = true;
+                    guard.is_finished = true;
                     let why = "an operation ended without a result";
                     return Err(Error::new(ErrorKind::Internal, why));
                 }
@@ -293,7 +293,7 @@ where
 {
     cell: Arc<Cell<C>>,
     shared: Arc<Shared>,
-    over: bool,
+    is_finished: bool,
 }
 
 impl<C: Coordinator + Send + 'static> CallerGuard<C>
@@ -330,7 +330,7 @@ where
 {
     fn drop(&mut self) {
         let mut out = Vec::new();
-        if self.over {
+        if self.is_finished {
             let mut state = self.cell.lock();
             // The caller's timer is gone, so background work needs its own wake-ups.
             state.armed_ms = u64::MAX;
@@ -453,7 +453,7 @@ mod tests {
         let silent = Silent::new().await;
         let shared = silent.client.shared();
         let now = shared.clock.now();
-        let state = State {
+        let state = RunState {
             machine: Pause {
                 until_ms: Some(now.mono_ms + 500),
                 is_over: false,
@@ -482,7 +482,7 @@ mod tests {
             until_ms: None,
             is_over: false,
         };
-        let state = State {
+        let state = RunState {
             machine,
             done: Some(done),
             armed_ms: 0,
@@ -495,7 +495,7 @@ mod tests {
         let guard = CallerGuard {
             cell: Arc::clone(&cell),
             shared: Arc::clone(shared),
-            over: false,
+            is_finished: false,
         };
         guard.start();
         guard.arm();

@@ -20,11 +20,11 @@ struct Call {
     bucket: Bucket,
     key: Bytes,
     options: Result<FillOptions>,
-    state: Mutex<State>,
+    state: Mutex<FillState>,
 }
 
 #[derive(Debug)]
-enum State {
+enum FillState {
     Reading,
     Computing(Box<fill::Fill>),
     Left,
@@ -32,7 +32,7 @@ enum State {
 
 impl Fill {
     pub(super) fn new(bucket: Bucket, key: Bytes, options: Result<FillOptions>) -> Self {
-        let state = Mutex::new(State::Reading);
+        let state = Mutex::new(FillState::Reading);
         Self(Arc::new(Owned::new(Call {
             bucket,
             key,
@@ -62,8 +62,8 @@ impl Fill {
             match Box::pin(call.bucket.ours()?.begin_fill(call.key.clone(), options)).await? {
                 Lookup::Hit(entry) => Ok(Some(entry)),
                 Lookup::Miss(fill) => {
-                    if let state @ State::Reading = &mut *lock(&call.state) {
-                        *state = State::Computing(fill);
+                    if let state @ FillState::Reading = &mut *lock(&call.state) {
+                        *state = FillState::Computing(fill);
                     }
                     Ok(None)
                 }
@@ -79,8 +79,8 @@ impl Fill {
         let owned = Arc::clone(&self.0);
         async move {
             match owned.get()?.take() {
-                State::Computing(fill) => Box::pin(fill.commit(value)).await,
-                State::Reading | State::Left => Err(Error::given_up()),
+                FillState::Computing(fill) => Box::pin(fill.commit(value)).await,
+                FillState::Reading | FillState::Left => Err(Error::given_up()),
             }
         }
     }
@@ -92,7 +92,7 @@ impl Fill {
 }
 
 impl Call {
-    fn take(&self) -> State {
-        std::mem::replace(&mut *lock(&self.state), State::Left)
+    fn take(&self) -> FillState {
+        std::mem::replace(&mut *lock(&self.state), FillState::Left)
     }
 }

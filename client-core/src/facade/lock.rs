@@ -2,6 +2,7 @@
 
 use super::client::Owned;
 use annulet_coordinator::Result;
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 /// A held lock, see [`crate::Lock`]. Dropping the last handle releases it. A forked process does
@@ -36,8 +37,8 @@ impl Lock {
     /// # Errors
     /// As the linked method.
     pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
-        let guard = AbandonOnDrop(self.clone());
-        async move { guard.0.owned.get()?.release().await }
+        let guard = DropGuard::new(self.clone(), |lock| lock.abandon());
+        async move { guard.owned.get()?.release().await }
     }
 
     /// Releases the lock in the background, although other handles of it remain.
@@ -45,13 +46,5 @@ impl Lock {
         if let Ok(lock) = self.owned.get() {
             lock.abandon();
         }
-    }
-}
-
-struct AbandonOnDrop(Lock);
-
-impl Drop for AbandonOnDrop {
-    fn drop(&mut self) {
-        self.0.abandon();
     }
 }

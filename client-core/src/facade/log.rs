@@ -67,11 +67,11 @@ fn update(mut change: impl FnMut(&mut Queue)) {
 struct Queue {
     process: u32,
     records: Vec<LogRecord>,
-    windows: HashMap<&'static str, Window>,
+    windows: HashMap<&'static str, LogWindow>,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Window {
+struct LogWindow {
     until_us: u64,
     logged: u64,
     suppressed: u64,

@@ -462,7 +462,7 @@ impl NodeChannel {
             exchanged = exchange => Some(exchanged.unwrap_or_else(late)),
             () = cancelled.notified() => None,
         };
-        self.under_way.over(&cancelled);
+        self.under_way.remove(&cancelled);
         exchanged
     }
 

@@ -17,6 +17,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
@@ -98,7 +99,7 @@ impl Framed {
         mut arrives: impl FnMut(usize),
     ) -> Result<(StatusCode, Bytes), SendFailure> {
         let id = lock(&self.0).begin(kind, body)?;
-        let _open = OpenCall(&self.0, id);
+        let _open = DropGuard::new(id, |id| lock(&self.0).forget(id));
         let (header, body) = loop {
             match poll_fn(|context| lock(&self.0).poll_call(id, context)).await? {
                 Progress::Arriving(length) => arrives(length),
@@ -117,14 +118,6 @@ impl Framed {
 impl Drop for Framed {
     fn drop(&mut self) {
         lock(&self.0).fail(CLOSED);
-    }
-}
-
-struct OpenCall<'a>(&'a Mutex<Calls>, u64);
-
-impl Drop for OpenCall<'_> {
-    fn drop(&mut self) {
-        lock(self.0).forget(self.1);
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Link {
     pub(super) node: NodeId,
     pub(super) address: String,
     prefers_frames: bool,
-    state: tokio::sync::Mutex<State>,
+    state: tokio::sync::Mutex<LinkState>,
     open: AtomicBool,
     /// When the connection was opened, or the expected node last responded.
     used_ms: AtomicU64,
@@ -209,12 +209,12 @@ impl Link {
                     &host.counters().connections_resumed,
                     usize::from(opened.resumed),
                 );
-                *state = State {
+                *state = LinkState {
                     connection: Some(opened.transport.clone()),
                     lacks_frames: opened.lacks_frames,
                     slot: Some(slot),
                     renewals: state.renewals,
-                    ..State::default()
+                    ..LinkState::default()
                 };
                 self.record_used(host);
                 self.open.store(true, Ordering::Relaxed);
@@ -238,7 +238,13 @@ impl Link {
     }
 
     /// Starts a backoff with jitter, between half of `whole_ms` and all of it.
-    fn back_off(&self, host: &Arc<impl Host>, state: &mut State, whole_ms: u64, why: &SendFailure) {
+    fn back_off(
+        &self,
+        host: &Arc<impl Host>,
+        state: &mut LinkState,
+        whole_ms: u64,
+        why: &SendFailure,
+    ) {
         let wait_ms = whole_ms / 2 + host.jitter(self.node) % (whole_ms / 2 + 1);
         state.backoff_until_ms = host.clock().mono_ms() + wait_ms;
         state.why = Some(why.clone());
@@ -247,7 +253,7 @@ impl Link {
 
 /// The connection, or its last failure and reconnect backoff.
 #[derive(Debug, Default)]
-struct State {
+struct LinkState {
     connection: Option<Transport>,
     slot: Option<ConnectionSlot>,
     /// The dialer's count of renewed credentials at the last attempt to connect.
@@ -263,7 +269,7 @@ struct State {
     why: Option<SendFailure>,
 }
 
-impl State {
+impl LinkState {
     /// The open connection, or the last failure during a backoff; `None` if one may be opened.
     fn known(&self, host: &Arc<impl Host>) -> Option<Result<Transport, SendFailure>> {
         if self.renewals != host.dialer().renewals() {

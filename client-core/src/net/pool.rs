@@ -202,16 +202,16 @@ impl Pool {
         // Read each key once: they change concurrently, and an inconsistent order can make sorting
         // panic.
         open.sort_by_cached_key(|link| link.used_ms());
-        let mut over = self.count().saturating_sub(most);
+        let mut excess = self.count().saturating_sub(most);
         let idle_after = if host.is_closed() {
             Duration::ZERO
         } else {
             host.config().idle_after
         };
         for link in open {
-            let is_due = over > 0 || is_idle(link.used_ms(), now_ms, idle_after);
+            let is_due = excess > 0 || is_idle(link.used_ms(), now_ms, idle_after);
             if is_due && link.close_if_idle() {
-                over = over.saturating_sub(1);
+                excess = excess.saturating_sub(1);
                 crate::statistics::add(&host.counters().connections_closed, 1);
             }
         }

@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 
 /// The cancellable requests in flight on one channel.
 #[derive(Debug, Default)]
-pub(super) struct InFlightRequests(Mutex<Vec<Entry>>);
+pub(super) struct InFlightRequests(Mutex<Vec<InFlightRequest>>);
 
 #[derive(Debug)]
-struct Entry {
+struct InFlightRequest {
     /// The messages still awaited, each as its operation's address and its attempt.
     awaited: Vec<(usize, Attempt)>,
     cancelled: Arc<Notify>,
@@ -25,7 +25,7 @@ impl InFlightRequests {
         let awaited = sent
             .iter()
             .map(|sent| (address(&sent.target), sent.attempt));
-        self.0.lock().push(Entry {
+        self.0.lock().push(InFlightRequest {
             awaited: awaited.collect(),
             cancelled: Arc::clone(&cancelled),
         });
@@ -36,7 +36,7 @@ impl InFlightRequests {
     pub(super) fn cancel(&self, target: &Arc<dyn Target>, attempt: Attempt) {
         let message = (address(target), attempt);
         let mut entries = self.0.lock();
-        let holds = |entry: &&mut Entry| entry.awaited.contains(&message);
+        let holds = |entry: &&mut InFlightRequest| entry.awaited.contains(&message);
         let Some(entry) = entries.iter_mut().find(holds) else {
             return;
         };
@@ -47,7 +47,7 @@ impl InFlightRequests {
     }
 
     /// Removes a finished request.
-    pub(super) fn over(&self, cancelled: &Arc<Notify>) {
+    pub(super) fn remove(&self, cancelled: &Arc<Notify>) {
         self.0
             .lock()
             .retain(|entry| !Arc::ptr_eq(&entry.cancelled, cancelled));

@@ -12,7 +12,7 @@ use std::fmt;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// # let profiles = client.bucket("default");
 /// use annulet::ErrorKind;
@@ -102,7 +102,7 @@ impl fmt::Display for ErrorKind {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// # let profiles = client.bucket("default");
 /// use annulet::Outcome;
@@ -142,7 +142,7 @@ impl Outcome {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> annulet::Result<()> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// # let profiles = client.bucket("default");
 /// use annulet::{ErrorKind, Outcome};
@@ -282,7 +282,7 @@ impl Error {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// use annulet::ErrorKind;
     ///
@@ -311,7 +311,7 @@ impl Error {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// if let Err(error) = client.bucket("no-such-bucket").get("user:1").await {
     ///     assert!(error.message().contains("no-such-bucket"));
@@ -328,7 +328,7 @@ impl Error {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let profiles = client.bucket("default");
     /// use annulet::Outcome;
@@ -350,7 +350,7 @@ impl Error {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let locks = client.bucket("strong");
     /// match locks.put("job:op_id", "worker-3").await {
@@ -375,7 +375,7 @@ impl Error {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
     /// # let profiles = client.bucket("default");
     /// let mut tries = 0;

@@ -12,7 +12,7 @@ use std::str::FromStr;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+/// # if std::env::var_os("ANNULET_TESTBED").is_none() { return Ok(()) }
 /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
 /// # let locks = client.bucket("strong");
 /// use annulet::{OpId, Resolved};

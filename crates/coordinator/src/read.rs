@@ -310,9 +310,9 @@ impl<S: Replies> Reading<S> {
         let repairs = !agree && !fault!(core, RepairOff);
         let record = self.seen.is_whole(core);
         let live = self.seen.is_live(core, now);
-        let over = self.seen.is_gone() && !live;
+        let has_ended = self.seen.is_gone() && !live;
         let shown = self.completed || self.head_only || !live;
-        if !record && !over && (repairs || !shown) {
+        if !record && !has_ended && (repairs || !shown) {
             self.cancel_questions(effects);
             let sources = self.seen.sources();
             let mut ranked = self.order.clone();

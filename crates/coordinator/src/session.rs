@@ -42,7 +42,7 @@ const OVERFLOWED_BYTES: usize = 12;
 /// The newest state that a session has read or written for each key, in eviction order.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
-    entries: BTreeMap<KeyId, Entry>,
+    entries: BTreeMap<KeyId, SessionKey>,
     /// Keys in eviction order.
     order: BTreeMap<Rank, KeyId>,
     uses: u64,
@@ -63,7 +63,7 @@ pub struct Session {
 type Rank = (bool, u64);
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct SessionKey {
     known: Known,
     /// A majority of the replicas holds `known`.
     settled: bool,
@@ -76,7 +76,7 @@ struct Entry {
     group: Option<KeyHash>,
 }
 
-impl Entry {
+impl SessionKey {
     fn rank(&self) -> Rank {
         (!self.settled, self.used)
     }
@@ -285,7 +285,7 @@ impl Session {
         self.uses += 1;
         let used = self.uses;
         let entry = match self.entries.remove(&key_id) {
-            None => Entry {
+            None => SessionKey {
                 known,
                 settled,
                 used,
@@ -302,7 +302,7 @@ impl Session {
                     // The new state may be older than a write that only one replica has.
                     settled && !join(known, joined.clone()).1
                 };
-                Entry {
+                SessionKey {
                     settled,
                     known: joined,
                     used,
@@ -450,7 +450,7 @@ impl Session {
         loop {
             let mut entries: Vec<_> = self.entries.iter().collect();
             entries.sort_unstable_by_key(|(_, entry)| Reverse(entry.used));
-            let seen = |(key_id, entry): (&KeyId, &Entry)| Seen {
+            let seen = |(key_id, entry): (&KeyId, &SessionKey)| Seen {
                 id: *key_id,
                 group: entry.group.filter(|_| !entry.settled),
                 key: None,

@@ -25,7 +25,7 @@ use crate::limits::{
     BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCH_NUMBER_MAX, EPOCHS_MAX, GENERATION_MAX, JOINT_MAX,
     LIST_CHANGES_MAX, MEMBER_CHANGES_MAX, VOTERS_MAX,
 };
-use crate::metadata::recovery::{Seal, Stands};
+use crate::metadata::recovery::{LogPosition, Seal};
 use crate::names::tagged;
 use crate::regions::{AllowedRegions, BucketRegions};
 use crate::revocation::Revoke;
@@ -391,7 +391,7 @@ tagged! {
         /// The node does not have the requested epoch. This is its log head.
         Lacks(EpochId) = "lacks",
         /// The node's position in the log. It is fenced if that was requested.
-        Stands(Box<Stands>) = "stands",
+        LogPosition(Box<LogPosition>) = "stands",
         /// The node refuses the fence, because it is already fenced for or in this generation.
         SealedAbove(u64) = "sealed_above",
         /// The node refuses, for this reason.

@@ -175,8 +175,8 @@ impl Table {
         let mut epochs: Vec<_> = others.map(|changed| changed.epoch).collect();
         epochs.sort_unstable();
         // Drop down to half of the limit, so that the sort is rarely needed.
-        let over = self.changed.len() - CHANGED_MAX / 2;
-        let newest = epochs.get(over.min(epochs.len()).saturating_sub(1));
+        let excess = self.changed.len() - CHANGED_MAX / 2;
+        let newest = epochs.get(excess.min(epochs.len()).saturating_sub(1));
         self.epoch = self.epoch.max(newest.copied().unwrap_or(0));
         let floor = self.epoch;
         self.changed.retain(|c| c.epoch > floor || stays(c));

@@ -463,11 +463,11 @@ impl Siblings {
             let reached_ms = if past.again { base_ms } else { now_ms };
             reached_ms < until_ms
         });
-        let over = self.past.len().saturating_sub(PAST_MAX);
-        if over > 0 {
+        let excess = self.past.len().saturating_sub(PAST_MAX);
+        if excess > 0 {
             let rank = |op: &OpId, past: &Past| (past.again, op.first_sent_ms, *op);
             let mut ranks: Vec<_> = self.past.iter().map(|(op, past)| rank(op, past)).collect();
-            let (_, first_kept, _) = ranks.select_nth_unstable(over);
+            let (_, first_kept, _) = ranks.select_nth_unstable(excess);
             // One pass, because removing one by one is quadratic.
             self.past.retain(|op, past| rank(op, past) >= *first_kept);
         }

@@ -9,6 +9,7 @@ mod tests;
 pub use self::buffer::Buffer;
 pub use self::parser::{Limits, Parser, ProtocolError, Request, arguments_bytes};
 use crate::Reply;
+use core::fmt::NumBuffer;
 
 /// The version of the replies, which `HELLO` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,17 +87,8 @@ fn line(kind: u8, text: &str, output: &mut Buffer) {
     output.extend(b"\r\n");
 }
 
-fn header(prefix: &[u8], mut number: u64, output: &mut Buffer) {
-    let mut text = *b"00000000000000000000\r\n";
-    let mut start = text.len() - 2;
-    loop {
-        start -= 1;
-        text[start] += (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
+fn header(prefix: &[u8], number: u64, output: &mut Buffer) {
     output.extend(prefix);
-    output.extend(&text[start..]);
+    output.extend(number.format_into(&mut NumBuffer::new()).as_bytes());
+    output.extend(b"\r\n");
 }

@@ -14,8 +14,8 @@ mod tests;
 mod window;
 
 pub(crate) use self::local::name as local_name;
-use self::state::{Action, State};
-use self::window::{Origin, Window};
+use self::state::{Action, SessionState};
+use self::window::{Origin, PipelineWindow};
 use crate::resp::{self, Buffer, Parser, ProtocolError, Request};
 use crate::script::Cache;
 use crate::{Command, Reason, Reply, command};
@@ -124,8 +124,8 @@ impl Counts {
 pub struct Session<W, M> {
     input: Buffer,
     parser: Parser,
-    state: State<W>,
-    window: Window<W, M>,
+    state: SessionState<W>,
+    window: PipelineWindow<W, M>,
     output: Buffer,
     /// The reservation and request size of the reply that filled the output. Until all output is
     /// sent, they stay charged and no command is admitted.
@@ -139,8 +139,8 @@ impl<W, M: Default> Session<W, M> {
         Self {
             input: Buffer::default(),
             parser: Parser::default(),
-            state: State::new(id, settings),
-            window: Window::new(settings.serial),
+            state: SessionState::new(id, settings),
+            window: PipelineWindow::new(settings.serial),
             output: Buffer::default(),
             draining: None,
             is_closing: false,

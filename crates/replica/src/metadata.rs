@@ -453,10 +453,8 @@ impl MetadataLog {
     }
 
     fn record(&self, store: &impl Store, number: u64) -> Result<Option<Bytes>, StoreError> {
-        let found = store
-            .read(Family::Notes, &[layout::record_key(number)])
-            .pop();
-        found.unwrap_or(Ok(None))?.map(layout::unseal).transpose()
+        let found = store.get(Family::Notes, &layout::record_key(number))?;
+        found.map(layout::unseal).transpose()
     }
 
     /// How a peer's log relates to this one, given the log head in its heartbeat.

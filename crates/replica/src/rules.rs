@@ -549,12 +549,14 @@ impl Replica {
         task: &Task,
     ) -> Result<Admitted<'a>, Refusal> {
         let place = match task {
-            Task::Copied { since, entry } => self.admit_copied(context, *since, entry)?,
+            Task::Copied { lists_epoch, entry } => {
+                self.admit_copied(context, *lists_epoch, entry)?
+            }
             Task::Repaired {
-                since,
+                lists_epoch,
                 merged,
                 entry,
-            } => Some(self.admit_repaired(context, *since, *merged, entry)?),
+            } => Some(self.admit_repaired(context, *lists_epoch, *merged, entry)?),
             _ => None,
         };
         Ok(Admitted {
@@ -581,8 +583,8 @@ impl Replica {
             ..
         } = write;
         head.verify_expiry(*bucket, key).map_err(bad)?;
-        let over = head.kind == Kind::Value && head.is_expired(context.now_ms);
-        if over && value.is_empty() && *source != Source::FirstHand {
+        let is_expired = head.kind == Kind::Value && head.is_expired(context.now_ms);
+        if is_expired && value.is_empty() && *source != Source::FirstHand {
             return Ok(());
         }
         let why = "the record has no value but has not expired";

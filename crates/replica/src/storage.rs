@@ -222,14 +222,22 @@ pub trait Store {
     /// durable. The keys are not read from one snapshot.
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>>;
 
+    /// Reads one key.
+    ///
+    /// # Errors
+    /// The same as [`Store::read`] gives for a key.
+    fn get(&self, family: Family, key: &Bytes) -> Result<Option<Bytes>, StoreError> {
+        let mut found = self.read(family, std::slice::from_ref(key));
+        found.pop().unwrap_or(Ok(None))
+    }
+
     /// Reads one entry of [`Family::Values`]. A store that limits its memory reserves `bytes`, the
     /// length that the record's header gives, before it reads.
     ///
     /// # Errors
     /// The same as [`Store::read`] gives for a key.
     fn read_value(&self, key: &Bytes, _bytes: u64) -> Result<Option<Bytes>, StoreError> {
-        let mut found = self.read(Family::Values, std::slice::from_ref(key));
-        found.pop().unwrap_or(Ok(None))
+        self.get(Family::Values, key)
     }
 
     /// Reads a span from one snapshot, except that a span over the records of all buckets may see

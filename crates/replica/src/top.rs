@@ -95,11 +95,7 @@ impl Sample {
                 continue;
             };
             let key = view.hasher(usage.bucket).storage_key(&usage.key);
-            let entry = store
-                .read(Family::Records, &[key])
-                .pop()
-                .transpose()?
-                .flatten();
+            let entry = store.get(Family::Records, &key)?;
             let mut usage = usage.clone();
             usage.bytes = entry
                 .and_then(|entry| size(bucket.mode, entry, now_ms))

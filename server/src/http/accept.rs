@@ -17,7 +17,6 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -357,7 +356,7 @@ impl Service {
     fn call_http(
         &self,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response<Full<Waiting>>, Infallible>> + use<> {
+    ) -> impl Future<Output = Result<Response<Full<Waiting>>, !>> + use<> {
         let response = self.call(request.map(Source::Http), self.requests.begin());
         response.map(|response| Ok(response.map(Full::new)))
     }

@@ -8,7 +8,6 @@ use crate::budget::Budget;
 use crate::clock;
 use crate::delegate;
 use crate::metadata::{features, follow};
-use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
 use crate::state::State;
 use annulet_protocol::batch;
@@ -22,6 +21,7 @@ use annulet_replica::fair::Flow;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use bytes::Bytes;
 use http::{Request, StatusCode};
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -110,23 +110,6 @@ fn shorten(answers: &mut [Answer]) -> usize {
     REPLY_HEAD_BYTES + bytes + refused
 }
 
-/// Records a request's latency when dropped. A cancelled request records a lower bound.
-struct Timed<'a> {
-    metrics: &'a Metrics,
-    arrived: Instant,
-    /// It waits for its turn, so its duration says nothing about the node.
-    is_held_back: bool,
-}
-
-impl Drop for Timed<'_> {
-    fn drop(&mut self) {
-        if !self.is_held_back {
-            let took = clock::since(self.arrived);
-            self.metrics.request_seconds.observe(took.as_secs_f64());
-        }
-    }
-}
-
 pub(super) async fn answer(
     connection: &Connection,
     request: Request<Arriving>,
@@ -163,11 +146,15 @@ pub(super) async fn answer(
         let pieces = Pieces::encode(&reply(state, Vec::new(), Vec::new()), 0, None);
         return response(state, &memory, pieces, false);
     }
-    let _timed = Timed {
-        metrics: &state.metrics,
-        arrived,
-        is_held_back: is_held_back(&request.operations),
+    // A cancelled request records a lower bound. One that waits for its turn says nothing about the
+    // node.
+    let record = |()| {
+        state
+            .metrics
+            .request_seconds
+            .observe(clock::since(arrived).as_secs_f64())
     };
+    let _timed = (!is_held_back(&request.operations)).then(|| DropGuard::new((), record));
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     let refusal = refusal_of_all(state, is_peer);
     if refusal.is_none() {

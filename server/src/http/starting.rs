@@ -21,7 +21,6 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +118,7 @@ async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> 
             let method = request.method();
             let response = answer(&notice, &caller, method, request.uri().path()).await;
             let response = response.unwrap_or_else(Refused::into_response);
-            Ok::<_, Infallible>(respond::to_method(method, response).map(Full::new))
+            Ok::<_, !>(respond::to_method(method, response).map(Full::new))
         }
     });
     let io = TokioIo::new(stream);

@@ -40,7 +40,8 @@ impl Notice {
         let mut report = lock(&self.report).clone();
         if let StartupReport::Empty(candidate) = &mut report {
             let heard_at = *lock(&self.heard_at);
-            candidate.is_sought = heard_at.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
+            candidate.is_known_to_a_cluster =
+                heard_at.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
             candidate.is_permitted = Arc::strong_count(&self.permits) > 1;
         }
         report
@@ -122,7 +123,7 @@ fn candidate(config: &Config, node: NodeId) -> Candidate {
         peers: config.peers.iter().cloned().collect(),
         value_bytes_max: config.value_bytes_max,
         feature_level: SUPPORTED,
-        is_sought: false,
+        is_known_to_a_cluster: false,
         is_permitted: false,
     }
 }
@@ -135,7 +136,7 @@ async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
             return Ok(Answer::Running);
         };
         let report = toml::from_slice(&body).map_err(|error| error.message().to_owned());
-        report.map(Answer::Stands)
+        report.map(Answer::Report)
     };
     let answer = timeout(ASK, asked).await;
     let answer = answer.unwrap_or_else(|_| Err("timed out".into()));

@@ -239,10 +239,10 @@ async fn ask(
     question: MetadataQuestion,
 ) -> Result<(MetadataAnswer, Relation), String> {
     let answer = propose::ask(state, to.node, question).await?;
-    let MetadataAnswer::Stands(stands) = &answer else {
+    let MetadataAnswer::LogPosition(log_position) = &answer else {
         return Ok((answer, Relation::Same));
     };
-    let theirs = stands.newest;
+    let theirs = log_position.newest;
     let relation = read_log(state, move |log, state| {
         log.relation(&Plain(state.pipeline.engine()), theirs)
     });

@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct GroupCommit {
-    state: Mutex<State>,
+    state: Mutex<CommitState>,
     group_ended: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct CommitState {
     next: Group,
     /// The numbers of groups that have started and ended. They differ while a shard leads one.
     started: u64,
@@ -122,7 +122,7 @@ impl GroupCommit {
     }
 
     /// The state is valid after each statement, so a poisoned lock is still usable.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CommitState> {
         self.state.lock()
     }
 }

@@ -38,13 +38,13 @@ pub(super) struct Settings {
 /// Callers bound the queue: requests by their admission, and background tasks by their number.
 pub(super) struct Pool {
     settings: Settings,
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     exited: Condvar,
     doorbell: Option<Doorbell>,
     is_waiting: AtomicBool,
 }
 
-struct State {
+struct PoolState {
     /// The chunks of each job.
     tasks: FairQueue<(Arc<dyn Job>, usize)>,
     width: Width,
@@ -83,7 +83,7 @@ impl Pool {
     /// Starts the first thread.
     pub(super) fn start(settings: Settings) -> std::io::Result<Arc<Self>> {
         let pool = Arc::new(Self {
-            state: Mutex::new(State {
+            state: Mutex::new(PoolState {
                 tasks: FairQueue::default(),
                 width: Width::new(settings.threads, settings.threads_max),
                 threads: 1,
@@ -155,7 +155,7 @@ impl Pool {
     }
 
     /// Wakes or starts threads for the queued tasks, and releases the lock.
-    fn recruit(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+    fn recruit(self: &Arc<Self>, mut state: MutexGuard<'_, PoolState>) {
         let unclaimed = state.tasks.len().saturating_sub(state.waking);
         let room = state.width.threads().saturating_sub(state.running());
         let count = unclaimed.min(room).min(WAKES_MAX);
@@ -237,10 +237,10 @@ impl Pool {
     /// Runs a task without the lock, and takes the lock again.
     fn run<'a>(
         self: &'a Arc<Self>,
-        mut state: MutexGuard<'a, State>,
+        mut state: MutexGuard<'a, PoolState>,
         job: Arc<dyn Job>,
         chunk: usize,
-    ) -> MutexGuard<'a, State> {
+    ) -> MutexGuard<'a, PoolState> {
         let is_sample = state.width.starts_sample();
         self.recruit(state);
         let began = clock::now();
@@ -262,13 +262,13 @@ impl Pool {
         state
     }
 
-    fn exit(&self, state: &mut State) {
+    fn exit(&self, state: &mut PoolState) {
         state.threads -= 1;
         self.exited.notify_all();
     }
 }
 
-impl State {
+impl PoolState {
     fn running(&self) -> usize {
         self.threads - self.idle.len()
     }

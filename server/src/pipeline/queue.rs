@@ -15,11 +15,11 @@ pub(super) struct Queue<J>(Arc<Jobs<J>>);
 
 /// The receiving end, for one thread.
 pub(super) struct Jobs<J> {
-    state: Mutex<State<J>>,
+    state: Mutex<QueueState<J>>,
     changed: Condvar,
 }
 
-struct State<J> {
+struct QueueState<J> {
     jobs: FairQueue<J>,
     /// Whether the thread waits, and has not been woken.
     is_idle: bool,
@@ -29,7 +29,7 @@ struct State<J> {
 impl<J> Queue<J> {
     pub(super) fn new() -> (Self, Arc<Jobs<J>>) {
         let jobs = Arc::new(Jobs {
-            state: Mutex::new(State {
+            state: Mutex::new(QueueState {
                 jobs: FairQueue::default(),
                 is_idle: false,
                 is_closed: false,

@@ -6,130 +6,85 @@ use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_replica::rules::{Demand, Mutation};
+use std::cell::LazyCell;
 
-/// A request's operations by kind, with the indexes of their answers.
+const FULL: &str = "this node's disk is full: it rejects repair writes until space is freed";
+const UNSUPPORTED: &str = "this node's version does not support the operation";
+
+/// A request's operations by stage.
 #[derive(Default)]
 pub(super) struct Split {
-    /// One slot per answer. Empty if the request has only reads.
-    answers: Vec<Answer>,
+    /// Where each answer comes from. Empty if the request has only reads.
+    slots: Vec<Slot>,
     pub(super) reads: Vec<Read>,
-    read_at: Vec<usize>,
     pub(super) registers: Vec<ReadRegister>,
-    register_at: Vec<usize>,
     pub(super) scans: Vec<Scan>,
-    scan_at: Vec<usize>,
     pub(super) copies: Vec<StreamRange>,
-    copy_at: Vec<usize>,
     pub(super) repairs: Vec<RepairQuestion>,
-    repair_at: Vec<usize>,
     pub(super) mutations: Vec<Mutation>,
-    pub(super) mutation_at: Vec<usize>,
+}
+
+enum Slot {
+    /// The next answer of the stage with this index in [`Split::join`].
+    Stage(usize),
+    Answered(Box<Answer>),
 }
 
 impl Split {
-    pub(super) fn of(operations: Vec<Operation>) -> Self {
+    /// Repair writes are refused unless the disk `takes_repairs`.
+    pub(super) fn of(operations: Vec<Operation>, takes_repairs: impl Fn() -> bool) -> Self {
         let is_read = |operation: &Operation| matches!(operation, Operation::Read(_));
-        if operations.iter().all(is_read) {
-            return Self::of_reads(operations);
+        let has_only_reads = operations.iter().all(is_read);
+        let mut split = Self::default();
+        if has_only_reads {
+            split.reads.reserve_exact(operations.len());
+        } else {
+            split.slots.reserve_exact(operations.len());
         }
-        let mut split = Self {
-            answers: Vec::with_capacity(operations.len()),
-            ..Self::default()
-        };
-        for (at, operation) in operations.into_iter().enumerate() {
-            // A placeholder, which `join` replaces.
-            split.answers.push(Answer::Unknown);
-            match Demand::from(operation) {
-                Demand::Change(mutation) => {
-                    split.mutations.push(mutation);
-                    split.mutation_at.push(at);
+        let takes_repairs = LazyCell::new(takes_repairs);
+        let refuse = |kind, why| Slot::Answered(Answer::Refused(Refusal::new(kind, why)).into());
+        for operation in operations {
+            let slot = match Demand::from(operation) {
+                Demand::Read(read) => push(&mut split.reads, read, 0),
+                Demand::ReadRegister(read) => push(&mut split.registers, read, 1),
+                Demand::Scan(scan) => push(&mut split.scans, scan, 2),
+                Demand::StreamRange(asked) => push(&mut split.copies, asked, 3),
+                Demand::Repair(question) => push(&mut split.repairs, question, 4),
+                Demand::Change(mutation) if is_repair_write(&mutation) && !*takes_repairs => {
+                    refuse(RefusalKind::Full, FULL)
                 }
-                Demand::Read(read) => {
-                    split.reads.push(read);
-                    split.read_at.push(at);
-                }
-                Demand::ReadRegister(read) => {
-                    split.registers.push(read);
-                    split.register_at.push(at);
-                }
-                Demand::Scan(scan) => {
-                    split.scans.push(scan);
-                    split.scan_at.push(at);
-                }
-                Demand::StreamRange(asked) => {
-                    split.copies.push(asked);
-                    split.copy_at.push(at);
-                }
-                Demand::Repair(question) => {
-                    split.repairs.push(question);
-                    split.repair_at.push(at);
-                }
-                Demand::Replicated => split.answers[at] = Answer::Written(Written::default()),
-                Demand::Unknown => {
-                    let why = "this node's version does not support the operation";
-                    let refusal = Refusal::new(RefusalKind::Unsupported, why);
-                    split.answers[at] = Answer::Refused(refusal);
-                }
-            }
+                Demand::Change(mutation) => push(&mut split.mutations, mutation, 5),
+                Demand::Replicated => Slot::Answered(Answer::Written(Written::default()).into()),
+                Demand::Unknown => refuse(RefusalKind::Unsupported, UNSUPPORTED),
+            };
+            split.slots.extend((!has_only_reads).then_some(slot));
         }
         split
     }
 
-    /// The fast path for a request of only reads, whose answers need no reordering.
-    fn of_reads(operations: Vec<Operation>) -> Self {
-        let mut reads = Vec::with_capacity(operations.len());
-        for operation in operations {
-            if let Operation::Read(read) = operation {
-                reads.push(read);
-            }
-        }
-        Self {
-            reads,
-            ..Self::default()
-        }
-    }
-
-    /// Refuses the repair writes, for a full disk.
-    pub(super) fn refuse_repairs(&mut self) {
-        let mutations = std::mem::take(&mut self.mutations);
-        let places = std::mem::take(&mut self.mutation_at);
-        for (mutation, at) in mutations.into_iter().zip(places) {
-            if is_repair_write(&mutation) {
-                let why = "this node's disk is full: it rejects repair writes until space is freed";
-                self.answers[at] = Answer::Refused(Refusal::new(RefusalKind::Full, why));
-            } else {
-                self.mutations.push(mutation);
-                self.mutation_at.push(at);
-            }
-        }
-    }
-
     /// Restores the request's order. `answers` holds reads, registers, scans, streamed pages,
     /// anti-entropy answers and writes.
-    pub(super) fn join(mut self, answers: [Vec<Answer>; 6]) -> Vec<Answer> {
-        if self.answers.is_empty() {
+    pub(super) fn join(self, answers: [Vec<Answer>; 6]) -> Vec<Answer> {
+        if self.slots.is_empty() {
             let [reads, ..] = answers;
             return reads;
         }
-        let places = [
-            self.read_at,
-            self.register_at,
-            self.scan_at,
-            self.copy_at,
-            self.repair_at,
-            self.mutation_at,
-        ];
-        for (places, answers) in places.into_iter().zip(answers) {
-            for (at, answer) in places.into_iter().zip(answers) {
-                self.answers[at] = answer;
-            }
-        }
-        self.answers
+        let mut stages = answers.map(Vec::into_iter);
+        let answer = |slot| match slot {
+            Slot::Stage(index) => stages[index].next().unwrap_or(Answer::Unknown),
+            Slot::Answered(answer) => *answer,
+        };
+        self.slots.into_iter().map(answer).collect()
     }
 }
 
+fn push<T>(stage: &mut Vec<T>, operation: T, index: usize) -> Slot {
+    stage.push(operation);
+    Slot::Stage(index)
+}
+
 /// Whether a mutation is a repair write that may carry a value.
-pub(super) fn is_repair_write(mutation: &Mutation) -> bool {
+fn is_repair_write(mutation: &Mutation) -> bool {
     match mutation {
         Mutation::Write(write) => {
             write.source != Source::FirstHand && !write.record.value.is_empty()

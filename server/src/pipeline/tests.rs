@@ -743,7 +743,7 @@ async fn full_disk_refuses_repair_writes_but_accepts_tombstones() {
 async fn conflicting_accepts_under_one_ballot_are_counted_and_name_the_bucket() {
     let bench = Bench::new();
     let operations = vec![accept("a", 1), accept("a", 1), accept("a", 2)];
-    let mutations = Split::of(operations.clone()).mutations;
+    let mutations = Split::of(operations.clone(), || true).mutations;
     let answers = bench.ask(operations).await.unwrap();
     assert_eq!(kinds(&answers), ["accepted", "accepted", "contradiction"]);
     assert_eq!(writer::contradicted(&mutations, &answers), [STRONG]);

@@ -17,6 +17,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::assert_matches;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -332,7 +333,7 @@ async fn invalid_operations_are_refused_individually() {
     let kinds: Vec<_> = answers[..5].iter().map(kind).collect();
     use RefusalKind::{TooLarge, Unsupported};
     assert_eq!(kinds, [TooLarge, TooLarge, TooLarge, Unsupported, TooLarge]);
-    assert!(matches!(answers[5], Answer::Written(_)));
+    assert_matches!(answers[5], Answer::Written(_));
     let most = vec![1; VALUE_BYTES_MAX];
     let answers = caller.operations(vec![put("most", most.clone())]).await;
     assert!(matches!(answers[0], Answer::Written(_)), "{:?}", answers[0]);
@@ -413,7 +414,7 @@ struct Frames(tokio::sync::mpsc::Receiver<Bytes>);
 
 impl Body for Frames {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
@@ -438,7 +439,7 @@ async fn requests_and_replies_share_a_bounded_memory_budget() {
     for name in &names {
         let value = vec![1; VALUE_BYTES_MAX];
         let answers = caller.operations(vec![put(name, value)]).await;
-        assert!(matches!(answers[0], Answer::Written(_)));
+        assert_matches!(answers[0], Answer::Written(_));
     }
     let keys = names.iter().map(|name| get(name)).collect();
     let got = caller.post("/v1/ops", codec::encode(&request(keys))).await;
@@ -686,7 +687,7 @@ async fn graceful_shutdown_finishes_requests_in_flight() {
     assert_eq!(response.status(), 200);
     let body = response.into_body().collect().await.unwrap().to_bytes();
     let reply = codec::decode_reply(&body).unwrap();
-    assert!(matches!(reply.results[0], Answer::Written(_)));
+    assert_matches!(reply.results[0], Answer::Written(_));
     cluster.server.stop().await.unwrap();
 }
 

@@ -17,7 +17,7 @@ from compare.options import add, integer, words
 from compare.processes import COMMAND_SECONDS, BenchError, run_main, spawn
 from figures import case_parser, parse_cases, report
 from harness import Build
-from maintenance.events import EVENTS, Action, Scene
+from maintenance.events import EVENTS, Action, Testbed
 from maintenance.results import Run, describe, figures
 from nodes import MIB, Nodes, cluster
 from steady.stores import process_field
@@ -66,10 +66,12 @@ def main() -> int:
         for number in range(options.rounds):
             print(f"{disk}, round {number + 1}: p50/p99/p99.9 in ms")
             with cluster(Build.current(), cache_bytes=256 * MIB, parent=DISKS[disk]) as nodes:
-                scene = Scene(nodes, round(KEYS * options.scale), max(SECONDS * options.scale, 1))
-                scene.fill()
+                testbed = Testbed(
+                    nodes, round(KEYS * options.scale), max(SECONDS * options.scale, 1)
+                )
+                testbed.fill()
                 for name, done in runs.items():
-                    with EVENTS[name](scene) as action:
+                    with EVENTS[name](testbed) as action:
                         done.append(measure(nodes, action))
                     print(f"{name:12}{describe(done[-1:])}")
         print(f"{disk}, medians")

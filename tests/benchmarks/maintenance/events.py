@@ -26,7 +26,7 @@ Action = Callable[[], float]
 
 
 @dataclass
-class Scene:
+class Testbed:
     """Three or four nodes, with `keys` values of 1 KiB in each of two buckets, and the sessions."""
 
     nodes: Nodes
@@ -104,114 +104,114 @@ class Scene:
 
 
 @contextmanager
-def rest(scene: Scene) -> Iterator[Action]:
-    yield scene.wait
+def rest(testbed: Testbed) -> Iterator[Action]:
+    yield testbed.wait
 
 
 @contextmanager
-def busy(scene: Scene) -> Iterator[Action]:
+def busy(testbed: Testbed) -> Iterator[Action]:
     with ExitStack() as stack:
         for _ in range(3):
             stack.enter_context(spawn([sys.executable, "-c", "while True: pass"]))
-        yield scene.wait
+        yield testbed.wait
 
 
 @contextmanager
-def join(scene: Scene) -> Iterator[Action]:
-    scene.resize(3)
-    yield lambda: scene.resize(4)
+def join(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(3)
+    yield lambda: testbed.resize(4)
 
 
 @contextmanager
-def move(scene: Scene) -> Iterator[Action]:
-    scene.resize(4)
-    yield lambda: scene.copy("bucket move thin --replicas 3")
+def move(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(4)
+    yield lambda: testbed.copy("bucket move thin --replicas 3")
 
 
 @contextmanager
-def leave(scene: Scene) -> Iterator[Action]:
-    scene.resize(4)
-    yield lambda: scene.resize(3)
+def leave(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(4)
+    yield lambda: testbed.resize(3)
 
 
 @contextmanager
-def rebuild(scene: Scene) -> Iterator[Action]:
-    scene.resize(4)
+def rebuild(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(4)
     # With two replicas, the loss of one would block the rebuild. The case `move` may have run.
-    scene.tool("bucket move thin --replicas 3", code=None)
-    node = max(scene.nodes.all())
-    address = scene.nodes.addresses.pop(node)
-    scene.nodes.kill(node)
+    testbed.tool("bucket move thin --replicas 3", code=None)
+    node = max(testbed.nodes.all())
+    address = testbed.nodes.addresses.pop(node)
+    testbed.nodes.kill(node)
 
     def run() -> float:
-        before = scene.nodes.total("copied_bytes_total")
-        scene.tool(f"node leave {address} --yes")
+        before = testbed.nodes.total("copied_bytes_total")
+        testbed.tool(f"node leave {address} --yes")
         # The dead node stays a member for some seconds after its replicas are rebuilt.
-        scene.await_balance()
-        return scene.nodes.total("copied_bytes_total") - before
+        testbed.await_balance()
+        return testbed.nodes.total("copied_bytes_total") - before
 
     yield run
 
 
 @contextmanager
-def import_rows(scene: Scene) -> Iterator[Action]:
+def import_rows(testbed: Testbed) -> Iterator[Action]:
     def run() -> float:
-        scene.tool("import --key k --value v --bucket other", path)
-        return scene.keys * KIB
+        testbed.tool("import --key k --value v --bucket other", path)
+        return testbed.keys * KIB
 
-    scene.resize(3)
-    path = scene.nodes.root / "rows.csv"
+    testbed.resize(3)
+    path = testbed.nodes.root / "rows.csv"
     with path.open("wb") as file:
         file.write(b"k,v\n")
-        for key in range(scene.keys):
+        for key in range(testbed.keys):
             file.write(b"%d,%s\n" % (key, base64.b64encode(random.randbytes(768))))
-    with scene.neighbor("--mode lww"):
+    with testbed.neighbor("--mode lww"):
         yield run
 
 
 @contextmanager
-def same_bucket(scene: Scene) -> Iterator[Action]:
+def same_bucket(testbed: Testbed) -> Iterator[Action]:
     """An export and three imports in the bucket of the sessions."""
 
     def run() -> float:
-        scene.tool(f"export --bucket {probe.BUCKET}", path)
+        testbed.tool(f"export --bucket {probe.BUCKET}", path)
         for copy in range(3):
-            scene.tool(f"import --bucket {probe.BUCKET} --prefix {copy}:", path)
+            testbed.tool(f"import --bucket {probe.BUCKET} --prefix {copy}:", path)
         return 3 * probe.SESSIONS * KIB
 
-    scene.resize(3)
-    path = scene.nodes.root / "sessions.jsonl"
+    testbed.resize(3)
+    path = testbed.nodes.root / "sessions.jsonl"
     yield run
 
 
 @contextmanager
-def backup(scene: Scene) -> Iterator[Action]:
+def backup(testbed: Testbed) -> Iterator[Action]:
     def run() -> float:
-        scene.tool("backup", f"{directory}/backup")
-        return (2 * scene.keys + probe.SESSIONS) * KIB
+        testbed.tool("backup", f"{directory}/backup")
+        return (2 * testbed.keys + probe.SESSIONS) * KIB
 
-    scene.resize(3)
+    testbed.resize(3)
     # A real backup does not go to the nodes' disks.
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
         yield run
 
 
 @contextmanager
-def cache(scene: Scene) -> Iterator[Action]:
-    scene.resize(3)
-    with scene.neighbor("--cache 32MiB"):
-        scene.load("other", 32_000)
-        yield lambda: scene.flood(KIB, 10_000_000, 256)
+def cache(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(3)
+    with testbed.neighbor("--cache 32MiB"):
+        testbed.load("other", 32_000)
+        yield lambda: testbed.flood(KIB, 10_000_000, 256)
 
 
 @contextmanager
-def large(scene: Scene) -> Iterator[Action]:
-    scene.resize(3)
-    with scene.neighbor("--mode lww"):
-        yield lambda: scene.flood(100 * KIB, 5000, 64)
+def large(testbed: Testbed) -> Iterator[Action]:
+    testbed.resize(3)
+    with testbed.neighbor("--mode lww"):
+        yield lambda: testbed.flood(100 * KIB, 5000, 64)
 
 
-EVENTS: dict[str, Callable[[Scene], AbstractContextManager[Action]]] = {
+EVENTS: dict[str, Callable[[Testbed], AbstractContextManager[Action]]] = {
     "rest": rest,
     "busy": busy,
     "backup": backup,

@@ -563,8 +563,8 @@ impl World {
                     }
                     Procedure::Recovery(recovery) => {
                         let relation = match &answer {
-                            MetadataAnswer::Stands(stands) => {
-                                self.servers[*at].relation(stands.newest)
+                            MetadataAnswer::LogPosition(log_position) => {
+                                self.servers[*at].relation(log_position.newest)
                             }
                             _ => Relation::Same,
                         };

@@ -559,8 +559,8 @@ fn nodes(epochs: &[Epoch]) -> usize {
 
 /// Groups the nodes that are in the same lists in every epoch.
 fn alike(epochs: &[Epoch], remote: u8) -> Vec<Vec<usize>> {
-    let stands = |node: usize| -> Vec<[bool; 5]> {
-        let stands = |set: u8| set >> node & 1 == 1;
+    let log_position = |node: usize| -> Vec<[bool; 5]> {
+        let log_position = |set: u8| set >> node & 1 == 1;
         let of = |epoch: &Epoch| {
             let Epoch { current, next, .. } = *epoch;
             [
@@ -570,13 +570,15 @@ fn alike(epochs: &[Epoch], remote: u8) -> Vec<Vec<usize>> {
                 epoch.skipped,
                 remote,
             ]
-            .map(stands)
+            .map(log_position)
         };
         epochs.iter().map(of).collect()
     };
     let mut groups: Vec<Vec<usize>> = Vec::new();
     for node in 0..NODES_MAX {
-        let group = groups.iter_mut().find(|g| stands(g[0]) == stands(node));
+        let group = groups
+            .iter_mut()
+            .find(|g| log_position(g[0]) == log_position(node));
         match group {
             Some(group) => group.push(node),
             None => groups.push(vec![node]),

@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
 import { connect } from 'annulet'
-import { scene } from '../scene.mjs'
+import { testbed } from '../testbed.mjs'
 import { start, waitFor } from './site.mjs'
 
-const [annulet] = scene.move
+const [annulet] = testbed.move
 const root = mkdtempSync(join(tmpdir(), 'annulet-site-'))
 after(() => rmSync(root, { recursive: true }))
 

@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 import { connect } from 'annulet'
 import { RateLimitStore } from 'annulet/express-rate-limit'
 import { sessionStore } from 'annulet/express-session'
-import { scene } from '../scene.mjs'
+import { testbed } from '../testbed.mjs'
 import { express, rateLimit, session, withFrameworks } from './frameworks.mjs'
 import { here, serve, startExample, visitor, waitFor } from './site.mjs'
 
@@ -156,7 +156,7 @@ test('sessions are listed, counted and cleared', async (t) => {
 test('an unreachable cluster is an error, not a logout', async (t) => {
   const visit = visitor()
   await visit(`${(await sessionSite(t, {})).base}/login`, {})
-  const options = { client: undefined, profile: scene.profiles.unreachable, timeoutMs: 200 }
+  const options = { client: undefined, profile: testbed.profiles.unreachable, timeoutMs: 200 }
   const [status] = await visit((await sessionSite(t, options)).base)
   assert.equal(status, 500)
 })
@@ -232,7 +232,7 @@ test('the example keeps a login across its restart, and exits by itself', async 
 })
 
 test('the example serves its health page during an outage, and 503 elsewhere', async (t) => {
-  const { base } = await startExample(t, { ANNULET_PROFILE: scene.profiles.unreachable })
+  const { base } = await startExample(t, { ANNULET_PROFILE: testbed.profiles.unreachable })
   assert.deepEqual(await visitor()(`${base}/health`), [200, 'OK'])
   assert.deepEqual(await visitor()(base), [503, 'try again later'])
 })

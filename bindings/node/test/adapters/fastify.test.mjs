@@ -9,7 +9,7 @@ import { connect } from 'annulet'
 import { rateLimitStore } from 'annulet/fastify-rate-limit'
 import { sessionPlugin } from 'annulet/fastify-session'
 import Fastify from 'fastify'
-import { scene } from '../scene.mjs'
+import { testbed } from '../testbed.mjs'
 
 const HOUR_MS = 3_600_000
 let client, bucket
@@ -119,7 +119,7 @@ test('plugins with different windows or limits share no count', async (t) => {
 })
 
 test('an outage fails a limited request, unless it may be skipped', async (t) => {
-  const down = { profile: scene.profiles.unreachable, timeoutMs: 200 }
+  const down = { profile: testbed.profiles.unreachable, timeoutMs: 200 }
   const status = async (given) => (await (await limited(t, given, down)).inject('/')).statusCode
   assert.deepEqual([await status({}), await status({ skipOnError: true })], [500, 200])
 })

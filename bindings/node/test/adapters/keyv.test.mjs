@@ -5,10 +5,10 @@ import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
 import { connect } from 'annulet'
 import { KeyvStore } from 'annulet/keyv'
-import { scene } from '../scene.mjs'
+import { testbed } from '../testbed.mjs'
 
 const require = createRequire(import.meta.url)
-const unreachable = { profile: scene.profiles.unreachable, timeoutMs: 100 }
+const unreachable = { profile: testbed.profiles.unreachable, timeoutMs: 100 }
 let client
 before(async () => {
   client = await connect({ timeoutMs: 30_000 })

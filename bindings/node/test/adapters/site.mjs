@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
-import { send } from '../scene.mjs'
+import { send } from '../testbed.mjs'
 import { withFrameworks } from './frameworks.mjs'
 
 export const here = new URL('.', import.meta.url)

@@ -10,7 +10,7 @@ func nextEvent(of watch: Watch) async throws -> WatchEvent? {
 }
 
 private func connected() async throws -> Client {
-    try await connect(profile: Scene.profile("main"), timeout: .seconds(30))
+    try await connect(profile: Testbed.profile("main"), timeout: .seconds(30))
 }
 
 @Test func cancellingATaskLeavesItsWatchOpen() async throws {

@@ -9,7 +9,7 @@ private let patience = Duration.seconds(30)
 private func withClient<Value: Sendable>(
     _ profile: String = "main", _ body: @Sendable (Client) async throws -> Value
 ) async throws -> Value {
-    let client = try await connect(profile: Scene.profile(profile))
+    let client = try await connect(profile: Testbed.profile(profile))
     let result: Result<Value, any Error>
     do {
         result = .success(try await body(client))
@@ -24,8 +24,8 @@ private func withClient<Value: Sendable>(
     try await withClient("lonely") { client in
         let bucket = client.bucket("single")
         try await bucket.put("cancelled", bytes("v"))
-        Scene.send(SIGSTOP, to: "lonely")
-        defer { Scene.send(SIGCONT, to: "lonely") }
+        Testbed.send(SIGSTOP, to: "lonely")
+        defer { Testbed.send(SIGCONT, to: "lonely") }
         let began = ContinuousClock.now
         let calls = (0..<20).map { _ in
             Task { try await bucket.get("cancelled", timeout: .seconds(60)) }
@@ -47,7 +47,7 @@ private func withClient<Value: Sendable>(
         }
         #expect(unsure?.outcome == .unknown)
         #expect(ContinuousClock.now - began < .seconds(20))
-        Scene.send(SIGCONT, to: "lonely")
+        Testbed.send(SIGCONT, to: "lonely")
         let entry = try await bucket.get("cancelled", timeout: patience)
         #expect(entry != nil)
     }
@@ -213,7 +213,7 @@ private actor Tally {
         let (bucket, strong) = (client.bucket("default"), client.bucket("strong"))
         var written: Set<Data> = []
         let began = ContinuousClock.now
-        let moves = try Scene.move()
+        let moves = try Testbed.move()
         while moves.isRunning {
             // Generous enough for a busy machine, so that only a hang times out.
             try #require(ContinuousClock.now - began < .seconds(240))
@@ -241,7 +241,7 @@ private actor Tally {
 
 @Test func clientsMayBeDroppedWithCallsUnderWay() async throws {
     for _ in 0..<20 {
-        let client = try await connect(profile: Scene.profile("main"))
+        let client = try await connect(profile: Testbed.profile("main"))
         let bucket = client.bucket("plain")
         let calls = (0..<20).map { number in
             Task { try await bucket.put("swift-dropped/\(number)", bytes("v")) }
@@ -252,7 +252,7 @@ private actor Tally {
 }
 
 @Test func aServerThatGoesAwayUnderLoadEndsNoProgram() async throws {
-    let client = try await connect(profile: Scene.profile("spare"))
+    let client = try await connect(profile: Testbed.profile("spare"))
     let bucket = client.bucket("single")
     try await bucket.put("k", Data(count: 10_000))
     let kinds = await withTaskGroup(of: AnnuletError.Kind?.self) { group in
@@ -267,7 +267,7 @@ private actor Tally {
             }
         }
         try? await Task.sleep(for: .milliseconds(300))
-        Scene.send(SIGKILL, to: "spare")
+        Testbed.send(SIGKILL, to: "spare")
         return await group.reduce(into: Set()) { $0.insert($1) }
     }
     #expect(kinds.isSubset(of: [.unavailable, .timeout]))
@@ -311,7 +311,7 @@ private actor Tally {
 }
 
 @Test func errorsReadWellAndMayBeMade() async throws {
-    let error = await failure { try await connect(profile: Scene.profile("missing")) }
+    let error = await failure { try await connect(profile: Testbed.profile("missing")) }
     #expect(error?.kind == .invalidInput)
     #expect(error?.localizedDescription.hasPrefix("InvalidInput: ") == true)
     let made = AnnuletError(.timeout, "too late", outcome: .unknown, isRetryable: true)

@@ -16,7 +16,7 @@ struct Case: Sendable, CustomTestStringConvertible {
             }
             let cases: [Row]
         }
-        let table: Table = try read(Scene.current.cases)
+        let table: Table = try read(Testbed.current.cases)
         return table.cases.enumerated().map {
             Case(number: $0, name: $1.name, steps: $1.steps)
         }

@@ -35,7 +35,7 @@ private final class App {
         }
         process.executableURL = URL(fileURLWithPath: example)
         process.arguments = ["0", "plain"]
-        process.environment = ["ANNULET_PROFILE": Scene.profile("main")]
+        process.environment = ["ANNULET_PROFILE": Testbed.profile("main")]
         process.standardOutput = output
         try process.run()
         let line = Self.line(output)

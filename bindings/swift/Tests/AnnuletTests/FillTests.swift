@@ -5,7 +5,7 @@ import Foundation
 import Testing
 
 private func connected() async throws -> Client {
-    try await connect(profile: Scene.profile("main"), timeout: .seconds(30))
+    try await connect(profile: Testbed.profile("main"), timeout: .seconds(30))
 }
 
 @Test func oneWaiterReplacesACancelledComputation() async throws {

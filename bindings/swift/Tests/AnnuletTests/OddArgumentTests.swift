@@ -62,7 +62,7 @@ func oddArgumentsAtRandomHarmNobody() async throws {
     // Print the seed first, in case the process crashes. Set `SEED` to reproduce a run.
     FileHandle.standardError.write(bytes("SEED=\(seed)\n"))
     var draws = Draws(seed: seed)
-    let client = try await connect(profile: Scene.profile("main"))
+    let client = try await connect(profile: Testbed.profile("main"))
     _ = try await client.createBucket(ownBucket, mode: .strong)
     var (refused, done) = (0, 0)
     for _ in 0..<3_000 {
@@ -95,7 +95,7 @@ func oddArgumentsAtRandomHarmNobody() async throws {
 }
 
 @Test func aBucketMayBeAskedForByOddNamesAndWithOddPolicies() async throws {
-    let client = try await connect(profile: Scene.profile("main"))
+    let client = try await connect(profile: Testbed.profile("main"))
     var (refused, done) = (0, 0)
     for (number, policy) in Policy.odd.enumerated() {
         let isMade = await isDone("\(policy)") {
@@ -109,7 +109,7 @@ func oddArgumentsAtRandomHarmNobody() async throws {
 }
 
 @Test func moreBytesThanACallTakesAreRefusedAndEndNoProgram() async throws {
-    let client = try await connect(profile: Scene.profile("main"))
+    let client = try await connect(profile: Testbed.profile("main"))
     let bucket = client.bucket("plain")
     let odd = Odd(tooMany)
     // All calls that take bytes: a scan takes none.
@@ -219,7 +219,7 @@ private func expectSound<Value>(_ each: [Result<Value, AnnuletError>]) throws {
 
 /// Connection settings with one unusual value, because the first rejection would hide a second.
 private struct Settings {
-    var profile = Scene.profile("main")
+    var profile = Testbed.profile("main")
     var timeout: Duration?
     var level: Level?
     var zone: String?

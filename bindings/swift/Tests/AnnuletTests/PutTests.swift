@@ -5,7 +5,7 @@ import Foundation
 import Testing
 
 @Test func aPutWithAVersionTakesDataOrTextAndRefusesAnOldVersion() async throws {
-    let client = try await connect(profile: Scene.profile("main"), timeout: .seconds(30))
+    let client = try await connect(profile: Testbed.profile("main"), timeout: .seconds(30))
     let bucket = client.bucket("strong")
     let first = try await bucket.put("put/version", "1")
     let second = try await bucket.put("put/version", Data("2".utf8), ifVersion: first.version)
@@ -21,7 +21,7 @@ import Testing
 }
 
 @Test func aValueIsStoredAsJSON() async throws {
-    let client = try await connect(profile: Scene.profile("main"), timeout: .seconds(30))
+    let client = try await connect(profile: Testbed.profile("main"), timeout: .seconds(30))
     let bucket = client.bucket("plain")
     try await bucket.putJSON("put/json", ["a/b"])
     await #expect(throws: EncodingError.self) { try await bucket.putJSON("put/json", [Double.nan]) }

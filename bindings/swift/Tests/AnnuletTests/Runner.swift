@@ -188,12 +188,12 @@ actor Runner {
     // MARK: Running steps
 
     private func connect(_ step: Json) async throws -> Client {
-        let setting = { (value: Json?) in value?.text.map(Scene.withSettings) }
+        let setting = { (value: Json?) in value?.text.map(Testbed.withSettings) }
         let pairs = step["address_map"]?.list?.compactMap(\.list).map {
             (setting($0[0]) ?? "", setting($0[1]) ?? "")
         }
         return try await Annulet.connect(
-            profile: step["profile"]?.text.map(Scene.profile), timeout: duration(step, "timeout_ms"),
+            profile: step["profile"]?.text.map(Testbed.profile), timeout: duration(step, "timeout_ms"),
             level: level(step), zone: step["zone"]?.text, region: step["region"]?.text,
             connectionsMax: whole(step, "connections_max"),
             idleAfter: duration(step, "idle_after_ms"), checkOneIn: whole(step, "check_one_in"),
@@ -235,7 +235,7 @@ actor Runner {
             guard let signal = signals[try text(step["signal"])] else {
                 throw Unexpected("no such signal")
             }
-            Scene.send(signal, to: try text(step["server"]))
+            Testbed.send(signal, to: try text(step["server"]))
             return .nothing
         case "session":
             sessions[try text(step["session"])] = client.session()

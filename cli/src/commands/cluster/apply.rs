@@ -24,11 +24,11 @@ pub(crate) struct ApplyArgs {
 
 /// One change and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Step {
+struct PlannedChange {
     /// `None` for a cluster-wide change.
     server: Option<String>,
     action: Action,
-    state: State,
+    state: ChangeState,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
+enum ChangeState {
     NotTried,
     /// The change was already in effect.
     Already,
@@ -159,7 +159,7 @@ fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
 
 /// The changes in order: cluster-wide ones, then capacities and zones, then decommissions. The data
 /// of a leaving node thus moves straight to its final replicas.
-fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Failure> {
+fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<PlannedChange>, Failure> {
     let mut sets: Vec<(&Member, MemberChanges)> = Vec::new();
     let mut set = |node: &str, change: &dyn Fn(&mut MemberChanges)| {
         let member = membership::find(view, node)?;
@@ -184,54 +184,54 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Fai
     for (member, changes) in sets {
         let capacity = changes.capacity.is_none_or(|c| c == member.capacity);
         let zone = changes.zone.as_ref().is_none_or(|z| *z == member.zone);
-        steps.push(Step {
+        steps.push(PlannedChange {
             server: Some(member.address.clone()),
             action: Action::Set(member.id, changes),
             state: if capacity && zone {
-                State::Already
+                ChangeState::Already
             } else {
-                State::NotTried
+                ChangeState::NotTried
             },
         });
     }
     for node in &args.leave {
         let member = membership::find(view, node)?;
-        steps.push(Step {
+        steps.push(PlannedChange {
             server: Some(member.address.clone()),
             action: Action::Leave(member.id),
-            state: if member.state.is_to_go() {
-                State::Already
+            state: if member.state.is_departing() {
+                ChangeState::Already
             } else {
-                State::NotTried
+                ChangeState::NotTried
             },
         });
     }
-    steps.extend(gone.iter().map(|node| Step {
+    steps.extend(gone.iter().map(|node| PlannedChange {
         server: Some(node.clone()),
         action: Action::Gone,
-        state: State::Already,
+        state: ChangeState::Already,
     }));
     Ok(steps)
 }
 
 /// The step that sets the maximum replication factor.
-fn list_length(view: &View, length: u8) -> Step {
-    Step {
+fn list_length(view: &View, length: u8) -> PlannedChange {
+    PlannedChange {
         server: None,
         action: Action::ListLength(length),
         state: if length == view.table.list_length {
-            State::Already
+            ChangeState::Already
         } else {
-            State::NotTried
+            ChangeState::NotTried
         },
     }
 }
 
 /// Applies the steps until one is refused, and prints each result.
-async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure> {
+async fn make(client: &Client, steps: &mut [PlannedChange], json: bool) -> Option<Failure> {
     let mut failed = None;
     for step in steps {
-        if step.state == State::NotTried && failed.is_none() {
+        if step.state == ChangeState::NotTried && failed.is_none() {
             let made = match &step.action {
                 Action::ListLength(length) => client.set_list_length(*length).await,
                 Action::Set(id, changes) => client.set_member(*id, changes).await.map(drop),
@@ -239,11 +239,11 @@ async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure
                 Action::Gone => Ok(()),
             };
             step.state = match made {
-                Ok(()) => State::Done,
+                Ok(()) => ChangeState::Done,
                 Err(error) => {
                     let why = error.to_string();
                     failed = Some(Failure::from(error));
-                    State::Refused(why)
+                    ChangeState::Refused(why)
                 }
             };
         }
@@ -257,7 +257,7 @@ async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure
 
 const AGAIN: &str = "fix the cause and run the same command again to apply the remaining changes";
 
-fn described(step: &Step) -> String {
+fn described(step: &PlannedChange) -> String {
     let server = step.server.as_deref().unwrap_or_default();
     match &step.action {
         Action::ListLength(length) => format!("each partition gets {length} replicas"),
@@ -271,19 +271,19 @@ fn described(step: &Step) -> String {
     }
 }
 
-fn result_text(step: &Step) -> String {
+fn result_text(step: &PlannedChange) -> String {
     match (&step.state, &step.action) {
-        (State::Already, Action::Gone) => {
+        (ChangeState::Already, Action::Gone) => {
             "there is no such node: it has already left, or the name is wrong".into()
         }
-        (State::Already, _) => "already applied".into(),
-        (State::Done, _) => "done".into(),
-        (State::NotTried, _) => "NOT tried".into(),
-        (State::Refused(why), _) => format!("REFUSED: {why}"),
+        (ChangeState::Already, _) => "already applied".into(),
+        (ChangeState::Done, _) => "done".into(),
+        (ChangeState::NotTried, _) => "NOT tried".into(),
+        (ChangeState::Refused(why), _) => format!("REFUSED: {why}"),
     }
 }
 
-fn to_json(step: &Step) -> Value {
+fn to_json(step: &PlannedChange) -> Value {
     let (change, id, changes, list_length) = match &step.action {
         Action::ListLength(length) => ("set", None, None, Some(length)),
         Action::Set(id, changes) => ("set", Some(id), Some(changes), None),
@@ -291,11 +291,11 @@ fn to_json(step: &Step) -> Value {
         Action::Gone => ("leave", None, None, None),
     };
     let (result, error) = match &step.state {
-        State::Already if step.action == Action::Gone => ("no_member", None),
-        State::Already => ("already", None),
-        State::Done => ("done", None),
-        State::NotTried => ("not_tried", None),
-        State::Refused(why) => ("refused", Some(why)),
+        ChangeState::Already if step.action == Action::Gone => ("no_member", None),
+        ChangeState::Already => ("already", None),
+        ChangeState::Done => ("done", None),
+        ChangeState::NotTried => ("not_tried", None),
+        ChangeState::Refused(why) => ("refused", Some(why)),
     };
     json!({
         "change": change,
@@ -312,7 +312,10 @@ fn to_json(step: &Step) -> Value {
 /// Waits until the rebalance has finished and all decommissioned nodes have left.
 async fn wait(client: &Client, leaving: &[NodeId], json: bool) -> Result<(), Failure> {
     let is_over = |Check { view, progress, .. }: &Check| {
-        let is_leaving = view.members.iter().any(|member| member.state.is_to_go());
+        let is_leaving = view
+            .members
+            .iter()
+            .any(|member| member.state.is_departing());
         let is_over = follow::have_left(view, leaving)? && !is_leaving && progress.is_still();
         Ok(is_over.then_some(()))
     };

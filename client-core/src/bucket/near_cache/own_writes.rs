@@ -20,6 +20,7 @@ use annulet_protocol::sync::Mutex;
 use annulet_protocol::timestamp::Stamp;
 use bytes::Bytes;
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// The buckets for which a client has near caches. A client without any takes no lock.
@@ -154,17 +155,10 @@ impl Bucket {
     }
 }
 
-fn twice<F: Fn()>(action: F) -> OnDrop<F> {
+/// Runs an action now, and again when the result is dropped.
+fn twice(action: impl Fn()) -> DropGuard<(), impl FnOnce(())> {
     action();
-    OnDrop(action)
-}
-
-struct OnDrop<F: Fn()>(F);
-
-impl<F: Fn()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        self.0();
-    }
+    DropGuard::new((), move |()| action())
 }
 
 /// The writes of a batch. Dropping it finishes those that have no result.

@@ -17,6 +17,7 @@ use annulet_ring::quorum::Side;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
@@ -202,15 +203,6 @@ impl Drop for Starter {
     }
 }
 
-/// Marks the thread until it is dropped.
-struct Starting;
-
-impl Drop for Starting {
-    fn drop(&mut self) {
-        IS_STARTING.set(false);
-    }
-}
-
 impl Client {
     /// Gives the gathered writes their timestamps. Call it before any other write gets one.
     pub(crate) fn stamp_gathered(&self) {
@@ -226,7 +218,7 @@ impl Client {
         }
         let gather = self.gather();
         let runtime = &self.shared().runtime;
-        let _thread = Starting;
+        let _thread = DropGuard::new((), |()| IS_STARTING.set(false));
         let _turn = lock(&gather.starting);
         let Waiting {
             writes,

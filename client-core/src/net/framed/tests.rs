@@ -3,6 +3,7 @@
 use super::*;
 use annulet_protocol::frame::{HEADER_BYTES, Header};
 use futures_util::FutureExt;
+use std::assert_matches;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 
 const BUFFER_BYTES: usize = 1 << 10;
@@ -91,12 +92,12 @@ async fn only_requests_after_the_last_accepted_one_count_as_not_sent() {
         let call = || call(&framed, 1);
         let (first, second, third, ()) = tokio::join!(call(), call(), call(), script);
         assert_eq!(first, Ok("one".into()));
-        assert!(matches!(second, Err(SendFailure::Unanswered(_))));
+        assert_matches!(second, Err(SendFailure::Unanswered(_)));
         assert_eq!(
             matches!(third.unwrap_err(), SendFailure::NotSent(_)),
             is_graceful
         );
-        assert!(matches!(call().await, Err(SendFailure::NotSent(_))));
+        assert_matches!(call().await, Err(SendFailure::NotSent(_)));
     }
 }
 
@@ -132,7 +133,7 @@ async fn an_invalid_reply_closes_the_connection() {
                 node.send(header, b"x").await;
             }
         });
-        assert!(matches!(result, Err(SendFailure::Unanswered(why)) if why.contains(expected)));
+        assert_matches!(result, Err(SendFailure::Unanswered(why)) if why.contains(expected));
         assert!(framed.is_closed());
     }
 }
@@ -141,7 +142,7 @@ async fn an_invalid_reply_closes_the_connection() {
 async fn a_silent_node_fails_its_calls() {
     let (framed, _node) = connected(Duration::from_millis(20));
     let result = call(&framed, 1).await;
-    assert!(matches!(result, Err(SendFailure::Unanswered(why)) if why.contains("silent")));
+    assert_matches!(result, Err(SendFailure::Unanswered(why)) if why.contains("silent"));
 }
 
 #[test]

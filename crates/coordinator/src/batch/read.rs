@@ -71,11 +71,11 @@ struct Key {
     route: usize,
     /// The shared messages that include it. The first asks for the value.
     questions: SmallVec<u32, 4>,
-    state: State,
+    state: KeyState,
 }
 
 #[derive(Debug)]
-enum State {
+enum KeyState {
     /// The replies so far.
     Open(Vec<(NodeId, Answer)>),
     /// The key has its own coordinator.
@@ -96,7 +96,7 @@ impl<R: BatchedRead> BatchRead<R> {
             key,
             route: 0,
             questions: SmallVec::new(),
-            state: State::Open(Vec::new()),
+            state: KeyState::Open(Vec::new()),
         };
         Self {
             parts: Batch::vacant(keys.len(), callback),
@@ -110,7 +110,7 @@ impl<R: BatchedRead> BatchRead<R> {
 
     /// Reports a key's result.
     fn give(&mut self, index: usize, result: Result<R::Done>, effects: &mut Effects<()>) {
-        self.keys[index].state = State::Over;
+        self.keys[index].state = KeyState::Over;
         self.parts.give(index, result, effects);
     }
 
@@ -124,7 +124,7 @@ impl<R: BatchedRead> BatchRead<R> {
     fn begin(&mut self, core: &mut Core, now: Now, index: usize, effects: &mut Effects<()>) {
         match self.read(index) {
             Ok(read) => {
-                self.keys[index].state = State::Alone;
+                self.keys[index].state = KeyState::Alone;
                 self.parts.put(index, read);
                 self.parts
                     .call(index, effects, |part| part.start(core, now));
@@ -135,7 +135,7 @@ impl<R: BatchedRead> BatchRead<R> {
 
     /// Hands an open key to its own coordinator, and replays its replies so far.
     fn detach(&mut self, core: &mut Core, now: Now, index: usize, effects: &mut Effects<()>) {
-        let State::Open(answers) = &mut self.keys[index].state else {
+        let KeyState::Open(answers) = &mut self.keys[index].state else {
             return;
         };
         let answers = std::mem::take(answers);
@@ -144,7 +144,7 @@ impl<R: BatchedRead> BatchRead<R> {
             Err(error) => return self.give(index, Err(error), effects),
         };
         let key = &mut self.keys[index];
-        key.state = State::Alone;
+        key.state = KeyState::Alone;
         let asked = key.questions.iter().map(|number| {
             let question = &self.questions[*number as usize];
             (question.node, question.since_ms)
@@ -181,7 +181,7 @@ impl<R: BatchedRead> BatchRead<R> {
         let now_ms = core.judged_ms(now);
         let is_omitted = |answer: &Answer| nth == 0 && omits_value(answer, now_ms);
         let key = &mut self.keys[index];
-        if let (State::Open(replies), Ok(answer)) = (&mut key.state, &mut response)
+        if let (KeyState::Open(replies), Ok(answer)) = (&mut key.state, &mut response)
             && !matches!(answer, Answer::Refused(_) | Answer::Unknown)
             && !is_omitted(answer)
         {
@@ -199,7 +199,7 @@ impl<R: BatchedRead> BatchRead<R> {
             };
         }
         self.detach(core, now, index, effects);
-        if let State::Alone = self.keys[index].state {
+        if let KeyState::Alone = self.keys[index].state {
             let from = (node, asked_attempt(nth));
             self.parts.call(index, effects, |part| match response {
                 Ok(answer) if is_omitted(&answer) => {
@@ -224,7 +224,7 @@ impl<R: BatchedRead> BatchRead<R> {
         let done = R::Done::from_agreed(agreed, core, now, &self.ctx, (*hash, key));
         self.give(index, Ok(done), effects);
         if let Some(checked) = checked {
-            self.keys[index].state = State::Checked(checked);
+            self.keys[index].state = KeyState::Checked(checked);
         }
     }
 
@@ -238,14 +238,14 @@ impl<R: BatchedRead> BatchRead<R> {
         effects: &mut Effects<()>,
     ) {
         let key = &self.keys[index];
-        let (State::Checked(shown), Ok(answer)) = (&key.state, response) else {
+        let (KeyState::Checked(shown), Ok(answer)) = (&key.state, response) else {
             return;
         };
         let (quorum, replies) = (&self.routes[key.route].quorum, &mut [(node, answer)]);
         let other = Agreed::of(core, now, &self.ctx, quorum, &key.key, replies);
         let differs = other.is_some_and(|other| !shown.is_same(&other));
         if differs && let Ok(read) = self.read(index) {
-            self.keys[index].state = State::Over;
+            self.keys[index].state = KeyState::Over;
             self.parts.put(index, read);
             self.parts
                 .call(index, effects, |part| part.check(core, now));
@@ -488,11 +488,12 @@ impl<R: BatchedRead> Parts for BatchRead<R> {
         if !self.parts.is_open(index) {
             return Effects::new();
         }
-        self.keys[index].state = State::Over;
+        self.keys[index].state = KeyState::Over;
         let mut effects = self.parts.cancel_part(core, index);
         for number in &self.keys[index].questions {
             let question = &mut self.questions[*number as usize];
-            let is_over = |(key, _): &(usize, usize)| matches!(self.keys[*key].state, State::Over);
+            let is_over =
+                |(key, _): &(usize, usize)| matches!(self.keys[*key].state, KeyState::Over);
             if question.is_open && question.keys.iter().all(is_over) {
                 question.is_open = false;
                 effects.push(Effect::Cancel(

@@ -24,6 +24,7 @@ use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::{Member, View};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -513,7 +514,7 @@ fn available_put_succeeds_on_any_reachable_node() {
     let last = rig.sent.last().expect("a node was asked").node.0;
     assert!(!tried.contains(&last), "a node was asked twice");
     coordinate_at(&mut rig, last, &mut Siblings::default());
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -634,7 +635,7 @@ fn delete_without_a_context_reads_one_first() {
     assert_eq!(rig.sent_since(2), sent);
     assert_eq!(sent_record(&rig, 2), stored.context());
     rig.answer(1, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 
     assert_eq!(
         deleting(Level::All).sent.len(),
@@ -646,7 +647,7 @@ fn delete_without_a_context_reads_one_first() {
     for at in 0..2 {
         rig.answer(rig.sent[at].node.0, ABSENT);
     }
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     assert_eq!(rig.sent.len(), 2, "an absent key needs no write");
 }
 
@@ -677,7 +678,7 @@ fn session_delete_covers_seen_siblings_that_the_replicas_lack() {
         for node in 1..=2 {
             rig.answer(node, WRITTEN);
         }
-        assert!(matches!(&rig.done, Some(Ok(done)) if done.found));
+        assert_matches!(&rig.done, Some(Ok(done)) if done.found);
     }
 }
 

@@ -46,26 +46,26 @@ pub fn parse_counter(value: &[u8]) -> Option<i64> {
 
 /// The state of a key, as an increment sees it.
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum CounterState {
     Absent,
     Counter(Count),
     NotANumber,
 }
 
 impl Increment {
-    fn apply(self, state: State) -> Result<Count> {
+    fn apply(self, state: CounterState) -> Result<Count> {
         let refused = |kind, why| Err(Error::new(kind, why).with_outcome(Outcome::NotApplied));
         let before = match state {
-            State::Counter(count) => count,
-            State::Absent if self.must_exist => {
+            CounterState::Counter(count) => count,
+            CounterState::Absent if self.must_exist => {
                 let why = "cannot increment: the key has no value";
                 return refused(ErrorKind::Conflict, why.to_owned());
             }
-            State::Absent => Count {
+            CounterState::Absent => Count {
                 value: 0,
                 expires_at_ms: self.expires_at_ms,
             },
-            State::NotANumber => {
+            CounterState::NotANumber => {
                 let why = "cannot increment: the value is not a 64-bit integer in decimal text";
                 return refused(ErrorKind::InvalidInput, why.to_owned());
             }
@@ -87,7 +87,7 @@ impl Increment {
 #[derive(Clone, Debug)]
 pub(super) struct Combined {
     members: Vec<Increment>,
-    rounds: Vec<(Ballot, State)>,
+    rounds: Vec<(Ballot, CounterState)>,
 }
 
 impl Combined {
@@ -100,9 +100,9 @@ impl Combined {
     pub(super) fn plan(&mut self, ballot: Ballot, basis: &Basis, now_ms: u64) -> Change {
         let head = &basis.register.head;
         let state = match (head.is_live(now_ms), basis.counter()) {
-            (false, _) => State::Absent,
-            (true, None) => State::NotANumber,
-            (true, Some(value)) => State::Counter(Count {
+            (false, _) => CounterState::Absent,
+            (true, None) => CounterState::NotANumber,
+            (true, Some(value)) => CounterState::Counter(Count {
                 value,
                 expires_at_ms: head.expires_at_ms,
             }),
@@ -124,10 +124,10 @@ impl Combined {
         Some(self.apply(*state).collect())
     }
 
-    fn apply(&self, mut state: State) -> impl Iterator<Item = Result<Count>> {
+    fn apply(&self, mut state: CounterState) -> impl Iterator<Item = Result<Count>> {
         self.members.iter().map(move |member| {
             let result = member.apply(state);
-            result.inspect(|count| state = State::Counter(*count))
+            result.inspect(|count| state = CounterState::Counter(*count))
         })
     }
 }

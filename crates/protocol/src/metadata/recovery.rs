@@ -26,7 +26,7 @@ pub struct Seal {
 
 /// A node's durable position in the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stands {
+pub struct LogPosition {
     /// The log head, whether or not it is in effect yet.
     pub newest: EpochId,
     /// The generation for which the node is fenced, or 0.

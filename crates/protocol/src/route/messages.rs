@@ -152,7 +152,7 @@ bodies! {
         bytes: METADATA_BYTES_MAX,
         node: node,
         check: |reply| match &reply.answer {
-            MetadataAnswer::Stands(head) => no_more("records", head.records.len(), EPOCHS_MAX),
+            MetadataAnswer::LogPosition(head) => no_more("records", head.records.len(), EPOCHS_MAX),
             _ => Ok(()),
         },
     }

@@ -28,6 +28,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::assert_matches;
 use std::fmt::Debug;
 
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -610,18 +611,18 @@ fn messages_over_a_limit_are_refused() {
     assert!(any_request(&encode(&operations(OPERATIONS_MAX))).is_ok());
     for count in [OPERATIONS_MAX + 1, 3 * OPERATIONS_MAX] {
         let over = any_request(&encode(&operations(count)));
-        assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+        assert_matches!(over, Err(DecodeError::Limit(_)));
     }
     let over = decode_reply(&encode(&reply(vec![Answer::Unknown; OPERATIONS_MAX + 1])));
-    assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+    assert_matches!(over, Err(DecodeError::Limit(_)));
     let long = decode_request(&vec![0; REQUEST_OVERHEAD_BYTES + 8_192], 1);
-    assert!(matches!(long, Err(DecodeError::Limit(_))), "{long:?}");
+    assert_matches!(long, Err(DecodeError::Limit(_)));
     let bad_view = View {
         members: Vec::new().into(),
         ..view()
     };
     let bad = decode_view(&encode(&bad_view));
-    assert!(matches!(bad, Err(DecodeError::Limit(_))), "{bad:?}");
+    assert_matches!(bad, Err(DecodeError::Limit(_)));
 }
 
 #[test]
@@ -629,7 +630,7 @@ fn deep_nesting_is_refused_instead_of_overflowing_the_stack() {
     // {"novelty": [[[...]]]}
     let deep = [&[0x81, 0xa7][..], b"novelty", &[0x91; 100_000], &[0xc0]].concat();
     const { assert!(DEPTH_MAX < 100) };
-    assert!(matches!(any_request(&deep), Err(DecodeError::Malformed(_))));
+    assert_matches!(any_request(&deep), Err(DecodeError::Malformed(_)));
 }
 
 #[test]

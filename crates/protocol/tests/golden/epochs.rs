@@ -16,6 +16,7 @@ use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::route::Message as _;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
+use std::assert_matches;
 
 fn point() -> EpochId {
     epoch_record().point()
@@ -286,7 +287,7 @@ fn messages_over_a_limit_are_refused() {
         question: MetadataQuestion::Offer(offer),
     };
     let over = MetadataRequest::decode(&encode(&request));
-    assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+    assert_matches!(over, Err(DecodeError::Limit(_)));
     let deltas = Deltas {
         cluster: CLUSTER,
         node: NodeId(9),
@@ -297,7 +298,7 @@ fn messages_over_a_limit_are_refused() {
         feature_level: annulet_protocol::features::BASE,
     };
     let over = Deltas::decode(&encode(&deltas));
-    assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+    assert_matches!(over, Err(DecodeError::Limit(_)));
     let long = BucketRequest::decode(&vec![0; REQUEST_OVERHEAD_BYTES + 1]);
-    assert!(matches!(long, Err(DecodeError::Limit(_))), "{long:?}");
+    assert_matches!(long, Err(DecodeError::Limit(_)));
 }

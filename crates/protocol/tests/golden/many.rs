@@ -13,6 +13,7 @@ use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
 use annulet_protocol::register::{self, message::Promise, message::Shown};
 use annulet_protocol::siblings::message::Found;
 use annulet_protocol::timestamp::Stamp;
+use std::assert_matches;
 
 fn request(keys: &[&str], times: usize) -> Request {
     let many = ReadMany {
@@ -52,7 +53,7 @@ fn each_key_of_a_batch_read_counts_as_an_operation() {
     let decoded = |keys, times| decode_request(&encode(&request(&vec!["k"; keys], times)), 0);
     assert!(decoded(OPERATIONS_MAX / 2, 2).is_ok());
     for (keys, times) in [(OPERATIONS_MAX + 1, 1), (OPERATIONS_MAX / 2 + 1, 2)] {
-        assert!(matches!(decoded(keys, times), Err(DecodeError::Limit(_))));
+        assert_matches!(decoded(keys, times), Err(DecodeError::Limit(_)));
     }
 }
 
@@ -161,7 +162,7 @@ fn batch_write_encoding_is_stable_and_each_key_counts_as_an_operation() {
     assert_eq!(hex(&bytes), golden);
     let too_many = encode(&writes(&vec![records[0].clone(); OPERATIONS_MAX + 1]));
     let decoded = decode_request(&too_many, 0);
-    assert!(matches!(decoded, Err(DecodeError::Limit(_))));
+    assert_matches!(decoded, Err(DecodeError::Limit(_)));
 }
 
 #[test]

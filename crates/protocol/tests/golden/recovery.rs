@@ -7,13 +7,15 @@ use annulet_protocol::codec::{DecodeError, encode};
 use annulet_protocol::ids::{ChangeId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::limits::{EPOCHS_MAX, VOTERS_MAX};
 use annulet_protocol::metadata::recovery::{
-    ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+    ForcedReconfiguration, LogPosition, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest,
+    Seal,
 };
 use annulet_protocol::metadata::{
     EpochId, MetadataAnswer, MetadataQuestion, MetadataReply, MetadataRequest, Offer,
 };
 use annulet_protocol::route::Message as _;
 use bytes::Bytes;
+use std::assert_matches;
 
 fn point(generation: u64) -> EpochId {
     let hash = "5ef2c981213182ad76bd50c2e6028604".parse().unwrap();
@@ -24,8 +26,8 @@ fn point(generation: u64) -> EpochId {
     }
 }
 
-fn stands() -> Stands {
-    Stands {
+fn log_position() -> LogPosition {
+    LogPosition {
         newest: point(2),
         sealed: 3,
         known: true,
@@ -85,7 +87,7 @@ fn answer(answer: MetadataAnswer) -> MetadataReply {
 fn fence_reply_encoding_is_stable() {
     for (reported, expected) in [
         (
-            MetadataAnswer::Stands(Box::new(stands())),
+            MetadataAnswer::LogPosition(Box::new(log_position())),
             "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a6616e \
              7377657281a67374616e647386a66e657765737483aa67656e65726174696f6e02a66e75 \
              6d62657207a468617368c4105ef2c981213182ad76bd50c2e6028604a67365616c656403 \
@@ -201,13 +203,13 @@ fn recover_request_and_reply_encodings_are_stable() {
 
 #[test]
 fn lists_over_their_limits_are_refused() {
-    let many = Stands {
+    let many = LogPosition {
         records: vec![Bytes::new(); EPOCHS_MAX + 1],
-        ..stands()
+        ..log_position()
     };
-    let many = answer(MetadataAnswer::Stands(Box::new(many)));
+    let many = answer(MetadataAnswer::LogPosition(Box::new(many)));
     let over = MetadataReply::decode(&encode(&many));
-    assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+    assert_matches!(over, Err(DecodeError::Limit(_)));
     let voters = vec![NodeId(1); VOTERS_MAX + 1];
     let forced = ForcedReconfiguration {
         epoch: point(1),
@@ -219,6 +221,6 @@ fn lists_over_their_limits_are_refused() {
     };
     for reply in [crowded, reply(RecoverOutcome::Done(forced))] {
         let over = RecoverReply::decode(&encode(&reply));
-        assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
+        assert_matches!(over, Err(DecodeError::Limit(_)));
     }
 }

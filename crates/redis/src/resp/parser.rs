@@ -82,7 +82,7 @@ pub fn arguments_bytes(arguments: &[Bytes]) -> usize {
 
 #[derive(Debug, Default)]
 pub struct Parser {
-    state: State,
+    state: ParserState,
     /// The incomplete line or argument.
     partial: Vec<u8>,
     arguments: Vec<Bytes>,
@@ -93,7 +93,7 @@ pub struct Parser {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum State {
+enum ParserState {
     #[default]
     Line,
     /// With the number of missing bytes.
@@ -107,12 +107,12 @@ impl Parser {
     pub fn parse(&mut self, input: &mut &[u8], limits: &Limits) -> Parsed {
         while !input.is_empty() {
             let request = match self.state {
-                State::Line => self.read_line(input, limits)?,
-                State::Bulk(missing) => {
+                ParserState::Line => self.read_line(input, limits)?,
+                ParserState::Bulk(missing) => {
                     self.read_bulk(input, missing);
                     None
                 }
-                State::Terminator(missing) => self.read_terminator(input, missing)?,
+                ParserState::Terminator(missing) => self.read_terminator(input, missing)?,
             };
             if request.is_some() {
                 return Ok(request);
@@ -175,7 +175,7 @@ impl Parser {
                 if self.arguments_bytes + length + ARGUMENT_OVERHEAD_BYTES > limits.bytes {
                     self.discard(limits)?;
                 }
-                self.state = State::Bulk(length);
+                self.state = ParserState::Bulk(length);
             }
             (other, _) => return Err(ProtocolError::NotBulk(other)),
         }
@@ -203,8 +203,8 @@ impl Parser {
             self.partial.extend_from_slice(piece);
         }
         self.state = match missing - piece.len() {
-            0 => State::Terminator(b"\r\n"),
-            missing => State::Bulk(missing),
+            0 => ParserState::Terminator(b"\r\n"),
+            missing => ParserState::Bulk(missing),
         };
     }
 
@@ -212,10 +212,10 @@ impl Parser {
         let missing = missing.strip_prefix(advance(input, missing.len()));
         let missing = missing.ok_or(ProtocolError::Terminator)?;
         if !missing.is_empty() {
-            self.state = State::Terminator(missing);
+            self.state = ParserState::Terminator(missing);
             return Ok(None);
         }
-        self.state = State::Line;
+        self.state = ParserState::Line;
         if !self.is_discarding {
             self.arguments_bytes += self.partial.len() + ARGUMENT_OVERHEAD_BYTES;
             self.arguments.push(take(&mut self.partial).into());

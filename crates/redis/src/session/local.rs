@@ -1,6 +1,6 @@
 //! The commands that a connection answers without the cluster.
 
-use super::state::State;
+use super::state::SessionState;
 use super::{Host, Settings, info};
 use crate::reply::printable;
 use crate::resp::Protocol;
@@ -77,7 +77,7 @@ pub(super) fn parse(arguments: &[Bytes]) -> Result<Option<Local>, Reply> {
     Ok(Some(local))
 }
 
-impl<W> State<W> {
+impl<W> SessionState<W> {
     pub(super) fn auth(&mut self, arguments: &[Bytes], host: &impl Host) -> Result<Reply, Reply> {
         match arguments {
             [_] if !host.settings().requires_password => Err(Reply::error(

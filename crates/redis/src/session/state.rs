@@ -6,7 +6,7 @@ use crate::resp::{Limits, Protocol};
 use crate::{Command, Reason, Reply, number};
 use bytes::Bytes;
 
-pub(super) struct State<W> {
+pub(super) struct SessionState<W> {
     pub(super) id: u64,
     pub(super) protocol: Protocol,
     pub(super) is_authenticated: bool,
@@ -40,7 +40,7 @@ struct Watched<W> {
     has_other_keys: bool,
 }
 
-impl<W> State<W> {
+impl<W> SessionState<W> {
     pub(super) fn new(id: u64, settings: &Settings) -> Self {
         Self {
             id,

@@ -10,7 +10,7 @@ use crate::resp::Protocol;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 
-pub(super) struct Window<W, M> {
+pub(super) struct PipelineWindow<W, M> {
     slots: VecDeque<Slot<W, M>>,
     /// The id of the first slot. Ids are consecutive.
     pub(super) first: u64,
@@ -51,7 +51,7 @@ pub(super) struct Finished<M> {
     pub(super) bytes: usize,
 }
 
-impl<W, M: Default> Window<W, M> {
+impl<W, M: Default> PipelineWindow<W, M> {
     pub(super) fn new(is_serial: bool) -> Self {
         Self {
             slots: VecDeque::new(),

@@ -199,8 +199,8 @@ impl Replayer {
         let route = self.routes.entry(batch.target).or_default();
         route.busy = false;
         route.failures = if stuck { route.failures + 1 } else { 0 };
-        let over = route.after.is_empty();
-        let pause_ms = match (stuck, over) {
+        let ends_pass = route.after.is_empty();
+        let pause_ms = match (stuck, ends_pass) {
             (true, _) => (PAUSE_MS_MIN << route.failures.min(10)).min(PAUSE_MS_MAX),
             // The pass is over, and any remaining hints were refused.
             (false, true) => PAUSE_MS_MIN,
@@ -256,7 +256,7 @@ impl HintBatch {
         };
         let name = key.slice(key.len() - name.len()..);
         let sent = hint.record.sent();
-        let operation = StreamedEntry::from(hint.record).brings(number, name, Source::Handoff);
+        let operation = StreamedEntry::from(hint.record).operation(number, name, Source::Handoff);
         let targets = ReplicaSet::of(view, bucket, hash);
         let bytes = key.len() + value_bytes(&operation);
         if targets.contains(self.target) {

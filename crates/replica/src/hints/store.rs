@@ -278,8 +278,7 @@ impl Tally {
     /// # Errors
     /// If they are unreadable or corrupt. Assuming zero would leave hints undelivered.
     pub fn of(store: &impl Store) -> Result<Self, StoreError> {
-        let found = store.read(Family::Notes, &[Self::key()]).pop();
-        match found.unwrap_or(Ok(None))? {
+        match store.get(Family::Notes, &Self::key())? {
             None => Ok(Self::default()),
             Some(bytes) => Self::decode(bytes).map_err(StoreError::Corrupt),
         }

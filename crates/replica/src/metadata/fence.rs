@@ -3,7 +3,7 @@
 use super::{MetadataLog, Step, layout};
 use crate::storage::{Change, Family, Store, StoreError};
 use annulet_protocol::limits::GENERATION_MAX;
-use annulet_protocol::metadata::recovery::{Seal, Stands};
+use annulet_protocol::metadata::recovery::{LogPosition, Seal};
 use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, Offer};
 use annulet_protocol::view::View;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl MetadataLog {
         if generation > 0 && generation <= here {
             return Ok(Step::answer(MetadataAnswer::SealedAbove(here)));
         }
-        let mut stands = self.stands(store, after)?;
+        let mut log_position = self.log_position(store, after)?;
         let mut step = Step::answer(MetadataAnswer::Unknown);
         if generation > 0 && !fault!(self, Unsealed) {
             self.sealed = generation;
@@ -58,17 +58,17 @@ impl MetadataLog {
             let key = layout::sealed_for_key();
             step.batch.push(Change::Put(Family::Notes, key, value));
         }
-        stands.sealed = self.sealed;
-        step.answer = MetadataAnswer::Stands(Box::new(stands));
+        log_position.sealed = self.sealed;
+        step.answer = MetadataAnswer::LogPosition(Box::new(log_position));
         Ok(step)
     }
 
-    fn stands(&self, store: &impl Store, after: EpochId) -> Result<Stands, StoreError> {
+    fn log_position(&self, store: &impl Store, after: EpochId) -> Result<LogPosition, StoreError> {
         let newest = self.newest();
         let within = (self.first.number..=newest.number).contains(&after.number);
         let known = within && self.hash_of(store, after.number)? == Some(after.hash);
         let accepted = self.votes.accepted();
-        Ok(Stands {
+        Ok(LogPosition {
             newest,
             sealed: self.sealed,
             known,

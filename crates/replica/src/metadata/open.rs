@@ -175,7 +175,7 @@ fn begin(node: NodeId, view: View) -> Opened {
 }
 
 fn read(store: &impl Store, key: Bytes) -> Result<Option<Bytes>, StoreError> {
-    store.read(Family::Notes, &[key]).pop().unwrap_or(Ok(None))
+    store.get(Family::Notes, &key)
 }
 
 fn read_first(store: &impl Store) -> Result<Option<View>, StoreError> {

@@ -16,7 +16,7 @@ use super::{MetadataLog, Step, layout};
 use crate::storage::{Change, Family, Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::metadata::recovery::{Seal, Stands};
+use annulet_protocol::metadata::recovery::{LogPosition, Seal};
 use annulet_protocol::metadata::{
     EpochId, EpochRecord, MetadataAnswer, MetadataQuestion, Offer, Prepare,
 };
@@ -54,9 +54,11 @@ pub struct Report {
 
 impl Report {
     /// The answer to the prepare, and the peer's position.
-    fn parts(&self) -> Option<(&MetadataAnswer, &Stands)> {
+    fn parts(&self) -> Option<(&MetadataAnswer, &LogPosition)> {
         match &self.answers[..] {
-            [.., promise, MetadataAnswer::Stands(stands)] => Some((promise, stands)),
+            [.., promise, MetadataAnswer::LogPosition(log_position)] => {
+                Some((promise, log_position))
+            }
             _ => None,
         }
     }
@@ -120,8 +122,9 @@ impl MetadataLog {
             return Ok(step);
         }
         let positions = || reports.iter().filter_map(|report| Some(report.parts()?.1));
-        let ahead = positions().filter(|stands| stands.known && !stands.records.is_empty());
-        if let Some(ahead) = ahead.max_by_key(|stands| stands.newest.ordinal()) {
+        let ahead = positions()
+            .filter(|log_position| log_position.known && !log_position.records.is_empty());
+        if let Some(ahead) = ahead.max_by_key(|log_position| log_position.newest.ordinal()) {
             let offer = Offer::new(ahead.records.clone(), self.view.point(), ahead.newest);
             let step = self.offer(store, &offer);
             let answer = MetadataAnswer::Holds(self.newest());
@@ -163,26 +166,28 @@ impl MetadataLog {
         let mut merged = Vec::new();
         let mut holders = vec![self.node];
         for report in reports {
-            let Some((promise, stands)) = report.parts() else {
+            let Some((promise, log_position)) = report.parts() else {
                 continue;
             };
-            if stands.sealed > newest.generation {
-                self.sealed = self.sealed.max(stands.sealed);
+            if log_position.sealed > newest.generation {
+                self.sealed = self.sealed.max(log_position.sealed);
             }
-            if stands.newest != newest {
+            if log_position.newest != newest {
                 // A peer that lacks this epoch has not voted on its successor.
-                merged.extend((stands.newest.ordinal() < newest.ordinal()).then_some(report.node));
+                merged.extend(
+                    (log_position.newest.ordinal() < newest.ordinal()).then_some(report.node),
+                );
                 continue;
             }
             holders.push(report.node);
-            if let Some(record) = &stands.accepted {
-                self.votes.learn(stands.ballot, record.clone());
+            if let Some(record) = &log_position.accepted {
+                self.votes.learn(log_position.ballot, record.clone());
             }
             let is_voter = self.end().tip.keepers.contains(&report.node);
             match promise {
                 MetadataAnswer::Rejected(ballot) => self.votes.promise_too(*ballot),
                 MetadataAnswer::Lacks(_) => {}
-                _ if !is_voter || stands.sealed > newest.generation => {}
+                _ if !is_voter || log_position.sealed > newest.generation => {}
                 _ => continue,
             }
             merged.push(report.node);

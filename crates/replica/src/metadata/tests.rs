@@ -19,6 +19,7 @@ use annulet_protocol::view::{Member, MemberState};
 use annulet_ring::cluster::Plan;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 fn view(servers: u64, change: impl FnOnce(&mut Plan)) -> View {
@@ -159,7 +160,7 @@ fn voter_answers_a_decided_epoch_with_its_record() {
     let mut elsewhere = of;
     elsewhere.hash = EpochHash([9; 16]);
     let answer = server.ask(prepare(elsewhere)).answer;
-    assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
+    assert_matches!(answer, MetadataAnswer::Refused(_));
     let ahead = EpochId { number: 9, ..of };
     let lacks = MetadataAnswer::Lacks(server.log.newest());
     assert_eq!(server.ask(prepare(ahead)).answer, lacks);
@@ -222,11 +223,11 @@ fn accept_is_refused_for_an_invalid_record_or_by_a_non_voter() {
         create(&view(3, |_| {}), "a"),
     ] {
         let answer = server.ask(accept(bad)).answer;
-        assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
+        assert_matches!(answer, MetadataAnswer::Refused(_));
     }
     let mut other = Server::new(4, &file);
     let answer = other.ask(accept(create(&file, "a"))).answer;
-    assert!(matches!(answer, MetadataAnswer::Refused(_)), "{answer:?}");
+    assert_matches!(answer, MetadataAnswer::Refused(_));
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl Eraser {
     /// # Errors
     /// If the store cannot be read.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
-        let found = store.read(Family::Notes, &[KEY]).pop();
+        let found = store.get(Family::Notes, &KEY)?;
         let decode = |mut value: Bytes| {
             unseal(&mut value).ok()?;
             Some(Self {
@@ -67,7 +67,6 @@ impl Eraser {
                 position: value,
             })
         };
-        let found = found.unwrap_or(Ok(None))?;
         Ok(found.and_then(decode).unwrap_or_default())
     }
 

@@ -82,7 +82,7 @@ pub struct Drain {
 #[derive(Clone, Debug, Default)]
 struct RangeScan {
     /// The epoch that set the range's preference lists.
-    since: u64,
+    lists_epoch: u64,
     /// The last storage key scanned.
     after: Bytes,
     /// A record in the range failed to drain.
@@ -93,7 +93,7 @@ struct RangeScan {
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     /// The lost range and the epoch that set its lists. `None` for quarantined hints.
-    holding: Option<(OwnershipChange, u64)>,
+    range_change: Option<(OwnershipChange, u64)>,
     entries: Vec<Entry>,
     read_bytes: usize,
     /// The indexes of the entries in each replica's request.
@@ -176,22 +176,24 @@ impl Drain {
         }
         self.silent
             .retain(|_, until_ms| now_ms < *until_ms && *until_ms <= now_ms + SILENT_MS);
-        let Some(holding) = self.turn(ownership) else {
+        let Some(range_change) = self.turn(ownership) else {
             return Ok(None);
         };
-        self.last = Some(holding);
-        let since = holding.lists_epoch(view);
+        self.last = Some(range_change);
+        let lists_epoch = range_change.lists_epoch(view);
         // Restart the scan if the lists have changed: the range may have been regained meanwhile.
-        let scan = self.begun.remove(&holding);
-        let scan = scan.filter(|scan| scan.since == since).unwrap_or_default();
-        let part = unreadable::read_on(store, holding, &scan.after, ROUND_MAX, ROUND_BYTES)?;
+        let scan = self.begun.remove(&range_change);
+        let scan = scan
+            .filter(|scan| scan.lists_epoch == lists_epoch)
+            .unwrap_or_default();
+        let part = unreadable::read_on(store, range_change, &scan.after, ROUND_MAX, ROUND_BYTES)?;
         let Part {
             entries,
             reached,
             gap,
         } = limit_sibling_records(view, part);
         let mut round = Round {
-            holding: Some((holding, since)),
+            range_change: Some((range_change, lists_epoch)),
             #[cfg(feature = "faults")]
             fault: self.fault,
             ..Round::default()
@@ -200,7 +202,7 @@ impl Drain {
             // A transient disk failure can look like corruption, so the range is scanned once more
             // before it is dropped.
             let is_corruption = matches!(gap.why, StoreError::Corrupt(_));
-            round.stuck = !is_corruption || self.corrupt.insert(holding);
+            round.stuck = !is_corruption || self.corrupt.insert(range_change);
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
@@ -215,19 +217,19 @@ impl Drain {
         match reached {
             Some(after) => {
                 let scan = RangeScan {
-                    since,
+                    lists_epoch,
                     after,
                     ..scan
                 };
-                self.begun.insert(holding, scan);
+                self.begun.insert(range_change, scan);
             }
             // Some records remain, so the range is scanned again.
             None if scan.stuck => {}
             // If the round fails, `handle_end` discards this task and the range is scanned again.
             None => round.tasks.push(Task::Handed {
-                holding,
-                note: holding.lost_note(),
-                since,
+                range_change,
+                note: range_change.lost_note(),
+                lists_epoch,
             }),
         }
         self.busy = true;
@@ -344,8 +346,8 @@ impl Drain {
             }
         }
         for task in &tasks {
-            if let Task::Handed { holding, .. } = task {
-                self.corrupt.remove(holding);
+            if let Task::Handed { range_change, .. } = task {
+                self.corrupt.remove(range_change);
             }
         }
         tasks
@@ -391,9 +393,9 @@ impl Round {
         let is_corruption = |gap: &Gap| matches!(gap.why, StoreError::Corrupt(_));
         let stays =
             !self.corrupt.is_empty() || self.unreadable.as_deref().is_some_and(is_corruption);
-        let (holding, _) = self.holding.filter(|_| stays)?;
+        let (range_change, _) = self.range_change.filter(|_| stays)?;
         Some(Task::Note {
-            key: holding.corruption_note(),
+            key: range_change.corruption_note(),
             value: Some(Bytes::new()),
             durable: false,
             rests_on: 0,
@@ -439,7 +441,7 @@ impl Round {
                 let bucket = entry.bucket;
                 let key = entry.name.clone();
                 match entry.streamed.as_ref().zip(self.sends) {
-                    Some((streamed, source)) => streamed.brings(bucket, key, source),
+                    Some((streamed, source)) => streamed.operation(bucket, key, source),
                     None => entry.record_digest.compares(bucket, key),
                 }
             });
@@ -529,8 +531,10 @@ impl Round {
             held_back.for_each(|entry| entry.lacks.clear());
         }
         if self
-            .holding
-            .is_some_and(|(holding, since)| holding.lists_epoch(view) != since)
+            .range_change
+            .is_some_and(|(range_change, lists_epoch)| {
+                range_change.lists_epoch(view) != lists_epoch
+            })
         {
             // The replicas have changed, and may include this node again, so rescan the range.
             self.entries
@@ -632,9 +636,9 @@ impl Round {
 fn limit_sibling_records(view: &View, mut part: Part) -> Part {
     let entries = part.entries.iter().enumerate();
     let mut read = entries.filter(|(_, (key, _))| mode_of(view, key) == Mode::Siblings);
-    let over = read.nth(ROUND_VALUES_MAX).map(|(index, _)| index);
-    if let Some(over) = over {
-        part.entries.truncate(over);
+    let excess = read.nth(ROUND_VALUES_MAX).map(|(index, _)| index);
+    if let Some(excess) = excess {
+        part.entries.truncate(excess);
         part.reached = part.entries.last().map(|(key, _)| key.clone());
     }
     part

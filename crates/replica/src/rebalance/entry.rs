@@ -47,7 +47,7 @@ impl StreamedEntry {
     }
 
     /// The repair operation that sends the entry to a replica.
-    pub fn brings(&self, bucket: u32, key: Bytes, source: Source) -> Operation {
+    pub fn operation(&self, bucket: u32, key: Bytes, source: Source) -> Operation {
         match self {
             Self::Record(head, value) => Operation::Write(Write {
                 bucket,

@@ -307,8 +307,7 @@ pub fn stored(
     view: &View,
     key: &Bytes,
 ) -> Result<Option<CopiedEntry>, StoreError> {
-    let entry = store.read(Family::Records, std::slice::from_ref(key)).pop();
-    match entry.unwrap_or(Ok(None))? {
+    match store.get(Family::Records, key)? {
         Some(entry) => complete(store, view, key.clone(), entry, None),
         None => Ok(None),
     }

@@ -90,7 +90,7 @@ pub struct Streamer {
     pub is_resting: bool,
     /// The token ranges that are streamed first.
     pub rebuilds: Rebuilds,
-    jobs: BTreeMap<Job, Progress>,
+    jobs: BTreeMap<Stream, Progress>,
     /// The sources in other regions, whose windows set the size and number of their pages.
     remote: Remote,
     /// For each local move by its first position, the sets of replicas of which a majority is read.
@@ -106,11 +106,11 @@ pub struct Streamer {
 
 /// The stream of one token range from one source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Job {
+struct Stream {
     from: KeyHash,
     until: KeyHash,
     /// The epoch that set the preference lists.
-    since: u64,
+    lists_epoch: u64,
     source: NodeId,
 }
 
@@ -118,7 +118,7 @@ struct Job {
 struct Progress {
     /// The last storage key reached.
     after: Bytes,
-    over: bool,
+    is_done: bool,
     busy: bool,
     failures: u32,
     /// The node whose corrupt data failed the last attempt: the source, or this node.
@@ -156,7 +156,7 @@ impl Default for Streamer {
     }
 }
 
-impl Job {
+impl Stream {
     fn covers(&self, other: &Self) -> bool {
         self.from <= other.from && other.until <= self.until && self.source == other.source
     }
@@ -174,10 +174,10 @@ impl Streamer {
     }
 
     pub(crate) fn resume(&mut self, store: &impl Store) -> Result<(), StoreError> {
-        for (job, after, over) in progress::load(store)? {
+        for (job, after, is_done) in progress::load(store)? {
             let progress = Progress {
                 after,
-                over,
+                is_done,
                 ..Progress::default()
             };
             self.jobs.insert(job, progress);
@@ -218,7 +218,7 @@ impl Streamer {
                 // After a partition splits, its halves inherit its progress.
                 let inherited = || {
                     let wholes = before.iter().filter(|(whole, _)| {
-                        let same = whole.since == job.since || fault!(self, OldCopy);
+                        let same = whole.lists_epoch == job.lists_epoch || fault!(self, OldCopy);
                         same && whole.covers(&job)
                     });
                     wholes
@@ -244,13 +244,13 @@ impl Streamer {
     }
 
     /// The streams that this node needs for a joint partition, one per source.
-    fn wanted(&self, view: &View, own: NodeId, joint: &Joint) -> Vec<Job> {
+    fn wanted(&self, view: &View, own: NodeId, joint: &Joint) -> Vec<Stream> {
         let partition = joint.partition;
         if !is_streaming(view, own, joint) {
             return Vec::new();
         }
         let (from, until) = KeyHash::token_range(partition, view.table.partitions);
-        let since = view.table.lists_epoch(partition);
+        let lists_epoch = view.table.lists_epoch(partition);
         let replicas = current_replicas(view, partition);
         if replicas.contains(&own) && fault!(self, StayerSkips) {
             return Vec::new();
@@ -262,10 +262,10 @@ impl Streamer {
             others
                 .retain(|replica| is_in(view, *replica, &joint.region) || needed.contains(replica));
         }
-        let job = |source| Job {
+        let job = |source| Stream {
             from,
             until,
-            since,
+            lists_epoch,
             source,
         };
         others.into_iter().map(job).collect()
@@ -283,7 +283,7 @@ impl Streamer {
         let job = self.due(unready, now_ms)?;
         let progress = self.jobs.get_mut(&job)?;
         debug_assert!(
-            !progress.busy && !progress.over,
+            !progress.busy && !progress.is_done,
             "one page of a stream is in flight"
         );
         progress.due_ms = now_ms + pause_ms;
@@ -293,7 +293,7 @@ impl Streamer {
             source: job.source,
             asked: StreamRange {
                 node: own,
-                since: job.since,
+                since: job.lists_epoch,
                 from: job.from,
                 until: job.until,
                 after: progress.after.clone(),
@@ -320,16 +320,16 @@ impl Streamer {
     /// so that a partly applied page is not skipped.
     pub fn handle_answer(&self, request: &PageRequest, page: Copied) -> Vec<Task> {
         let asked = &request.asked;
-        let over = page.reached.is_none();
+        let is_done = page.reached.is_none();
         let rests_on = page.entries.len();
         let copied = page.entries.into_iter().map(|entry| Task::Copied {
-            since: asked.since,
+            lists_epoch: asked.since,
             entry,
         });
         let noted = Task::Note {
             key: progress::key(&request.job()),
-            value: Some(progress::encode(&page.reached.unwrap_or_default(), over)),
-            durable: over,
+            value: Some(progress::encode(&page.reached.unwrap_or_default(), is_done)),
+            durable: is_done,
             rests_on,
         };
         copied.chain([noted]).collect()
@@ -349,12 +349,12 @@ impl Streamer {
         self.failing.remove(&request.source);
         self.rebuilds.handle_probe(request.source, true);
         let noted = value.clone().map(progress::decode);
-        if let (Some(progress), Some(Ok((after, over)))) =
+        if let (Some(progress), Some(Ok((after, is_done)))) =
             (self.jobs.get_mut(&request.job()), noted)
         {
             *progress = Progress {
                 after,
-                over,
+                is_done,
                 ..Progress::default()
             };
         }
@@ -424,8 +424,8 @@ impl Streamer {
         };
         let joint = view.table.joint.iter();
         let owned = joint.filter(|joint| is_next_replica(view, own, joint));
-        let over = owned.filter(|joint| self.is_over(view, own, joint) && is_recovered(joint));
-        over.map(|joint| ListPlace {
+        let done = owned.filter(|joint| self.is_over(view, own, joint) && is_recovered(joint));
+        done.map(|joint| ListPlace {
             partition: joint.partition,
             since: view.table.lists_epoch(joint.partition),
         })
@@ -433,18 +433,19 @@ impl Streamer {
     }
 
     fn is_over(&self, view: &View, own: NodeId, joint: &Joint) -> bool {
-        let since = view.table.lists_epoch(joint.partition);
+        let lists_epoch = view.table.lists_epoch(joint.partition);
         let (from, until) = KeyHash::token_range(joint.partition, view.table.partitions);
         let progress = |source| {
-            let job = Job {
+            let job = Stream {
                 from,
                 until,
-                since,
+                lists_epoch,
                 source,
             };
             self.jobs.get(&job)
         };
-        let has = |replica: &NodeId| *replica == own || progress(*replica).is_some_and(|p| p.over);
+        let has =
+            |replica: &NodeId| *replica == own || progress(*replica).is_some_and(|p| p.is_done);
         let replicas = current_replicas(view, joint.partition);
         if fault!(self, StayerSkips) && replicas.contains(&own) || !is_streaming(view, own, joint) {
             return true;
@@ -507,7 +508,7 @@ impl Streamer {
         let mut parts = BTreeMap::<(u32, u64), Vec<f64>>::new();
         for (job, progress) in &self.jobs {
             let partition = job.from.partition(view.table.partitions);
-            let parts = parts.entry((partition, job.since)).or_default();
+            let parts = parts.entry((partition, job.lists_epoch)).or_default();
             parts.push(progress.part(job));
         }
         let stays = |partition| current_replicas(view, partition).contains(&own);
@@ -515,19 +516,19 @@ impl Streamer {
         let owned = joint.filter(|joint| is_next_replica(view, own, joint));
         let state = |joint: &Joint| {
             let partition = joint.partition;
-            let since = view.table.lists_epoch(partition);
-            let over = self.is_over(view, own, joint);
-            let part = match parts.get(&(partition, since)) {
+            let lists_epoch = view.table.lists_epoch(partition);
+            let is_done = self.is_over(view, own, joint);
+            let part = match parts.get(&(partition, lists_epoch)) {
                 Some(parts) if stays(partition) => parts.iter().sum::<f64>() / parts.len() as f64,
                 Some(parts) => parts.iter().copied().fold(0.0, f64::max),
                 // There are no sources.
-                None => f64::from(u8::from(over)),
+                None => f64::from(u8::from(is_done)),
             };
             CopyState {
                 partition,
-                since,
+                since: lists_epoch,
                 copied_ppm: (part * 1e6) as u32,
-                over,
+                over: is_done,
             }
         };
         owned.map(state).collect()
@@ -542,7 +543,7 @@ impl Progress {
 
     /// Whether the stream is unfinished, with no request in flight and no retry pending.
     fn is_advancing(&self) -> bool {
-        !self.over && self.due_ms == 0
+        !self.is_done && self.due_ms == 0
     }
 
     /// Whether the last attempt hit corruption, long enough ago that it may have been repaired.
@@ -551,8 +552,8 @@ impl Progress {
     }
 
     /// The fraction of the range that is done, assuming that keys are spread evenly on the ring.
-    fn part(&self, job: &Job) -> f64 {
-        if self.over {
+    fn part(&self, job: &Stream) -> f64 {
+        if self.is_done {
             return 1.0;
         }
         let at = annulet_protocol::hash::parse_storage_key(&self.after);
@@ -615,18 +616,18 @@ impl PageRequest {
         Ok(bytes)
     }
 
-    fn job(&self) -> Job {
-        Job {
+    fn job(&self) -> Stream {
+        Stream {
             from: self.asked.from,
             until: self.asked.until,
-            since: self.asked.since,
+            lists_epoch: self.asked.since,
             source: self.source,
         }
     }
 }
 
 /// The progress of a subrange, derived from that of the range that contains it.
-fn part(job: &Job, whole: &Progress) -> Progress {
+fn part(job: &Stream, whole: &Progress) -> Progress {
     let end = job.until.0.checked_add(1).map(u64::to_be_bytes);
     let past = end.is_some_and(|end| whole.after[..] >= end[..]);
     let within = whole.after[..] >= job.from.0.to_be_bytes()[..];
@@ -636,11 +637,11 @@ fn part(job: &Job, whole: &Progress) -> Progress {
         } else {
             Bytes::new()
         },
-        over: whole.over || past,
+        is_done: whole.is_done || past,
         ..Progress::default()
     }
 }
 
 fn cmp_progress(one: &Progress, other: &Progress) -> std::cmp::Ordering {
-    (one.over, &one.after).cmp(&(other.over, &other.after))
+    (one.is_done, &one.after).cmp(&(other.is_done, &other.after))
 }

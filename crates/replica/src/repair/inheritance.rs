@@ -166,7 +166,7 @@ impl Inheritance {
             let discards = closed > heir.floor && !fault!(replica, OldRecordsKept);
             MarkChange {
                 range: heir.range,
-                since: heir.replicas.epoch,
+                lists_epoch: heir.replicas.epoch,
                 discard: discards.then_some(closed),
                 marks: Marks {
                     inherited: heir.replicas.epoch,

@@ -67,7 +67,7 @@ pub struct MarkChange {
     /// The range.
     pub range: RangeId,
     /// The epoch that set the range's preference lists. The change is void under other lists.
-    pub since: u64,
+    pub lists_epoch: u64,
     /// If set, records with writes at or below this timestamp are removed first. Other replicas may
     /// have purged the tombstones that supersede them. A record that they may not have seen
     /// becomes a hint.
@@ -281,7 +281,7 @@ impl Replica {
         work: Maintenance,
         size: Size,
     ) -> Result<Maintained, StoreError> {
-        let mut step = Step {
+        let mut step = ScanStep {
             replica: self,
             store,
             context,
@@ -317,7 +317,7 @@ impl Replica {
     }
 }
 
-struct Step<'a, S> {
+struct ScanStep<'a, S> {
     replica: &'a Replica,
     store: &'a S,
     context: RequestContext<'a>,
@@ -333,7 +333,7 @@ struct Step<'a, S> {
 /// The records of one page, and the storage key to continue after.
 type Page = (Vec<(Bytes, Bytes)>, Option<Bytes>);
 
-impl<S: Store> Step<'_, S> {
+impl<S: Store> ScanStep<'_, S> {
     fn partitions(&self) -> u32 {
         self.context.view.table.partitions
     }
@@ -514,7 +514,7 @@ impl<S: Store> Step<'_, S> {
         while let Some(change) = changes.pop_front() {
             let replicas = self.range_state(change.range).map(|(_, replicas)| replicas);
             let from = std::mem::take(&mut after);
-            if replicas.is_none_or(|replicas| replicas.epoch != change.since) {
+            if replicas.is_none_or(|replicas| replicas.epoch != change.lists_epoch) {
                 continue;
             }
             if let Some(until) = change.discard {

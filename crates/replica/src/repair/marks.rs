@@ -140,8 +140,7 @@ impl RangeMarks {
             let (bucket, from, interval) = decode(key, value).ok_or_else(corrupt)?;
             Arc::make_mut(loaded.buckets.entry(bucket).or_default()).insert(from, interval);
         }
-        let loss = store.read(Family::Notes, &[loss_key()]).pop();
-        loaded.loss = match loss.unwrap_or(Ok(None))?.as_deref() {
+        loaded.loss = match store.get(Family::Notes, &loss_key())?.as_deref() {
             None => None,
             Some([byte]) if *byte == Loss::Async as u8 => Some(Loss::Async),
             Some(_) => Some(Loss::Synced),

@@ -63,7 +63,7 @@ pub struct Found {
     /// makes anti-entropy restore them.
     pub dropped_early: Vec<Bytes>,
     /// Whether a full pass has finished. The next step starts a new one.
-    pub over: bool,
+    pub ends_pass: bool,
     /// What the step takes from the [budget](super::budget).
     pub cost: u64,
     /// The number of records that it has read.
@@ -121,13 +121,13 @@ impl Sweep {
             gap,
         } = unreadable::read_on(store, RING, after, STEP, STEP_BYTES)?;
         // The next pass begins with the first record, wherever this one began.
-        let over = reached.is_none() && std::mem::replace(&mut self.is_whole, true);
+        let ends_pass = reached.is_none() && std::mem::replace(&mut self.is_whole, true);
         self.after = reached.unwrap_or_default();
         if let Some(gap) = gap {
             return Err(gap.why);
         }
         let mut found = Found {
-            over,
+            ends_pass,
             ..Found::default()
         };
         let cutoff = Cutoff {
@@ -242,7 +242,7 @@ mod tests {
         for key in &found.corrupt {
             left.remove(key);
         }
-        found.over
+        found.ends_pass
     }
 
     #[test]

@@ -299,19 +299,19 @@ impl Replica {
         Ok(RepairAnswer::Fetched(fetched))
     }
 
-    /// Checks a record that was pulled under the preference lists of epoch `since`, from a replica
+    /// Checks a record that was pulled under the preference lists of epoch `lists_epoch`, from a replica
     /// that had merged this timestamp.
     pub(super) fn admit_repaired<'a>(
         &self,
         context: RequestContext<'a>,
-        since: u64,
+        lists_epoch: u64,
         merged: Stamp,
         entry: &CopiedEntry,
     ) -> Result<KeyLocation<'a>, Refusal> {
         let (hash, bucket) = super::rebalance::check_key(context.view, &entry.key)?;
         let range = RangeId::from((bucket, hash.partition(context.view.table.partitions)));
         let replicas = range_state_in(context.view, context.marks, self.node, range);
-        if replicas.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != since) {
+        if replicas.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != lists_epoch) {
             let why = "the replicas of the key have changed";
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }

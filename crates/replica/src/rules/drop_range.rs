@@ -43,19 +43,25 @@ impl Replica {
                 (Ok(Some(_)) | Err(_), _) => draft.remove(key),
             },
             // The range may have been cleared since the task was created.
-            Task::Ready { holding, empty, .. } if context.unready.contains(holding) => {
+            Task::Ready {
+                range_change,
+                empty,
+                ..
+            } if context.unready.contains(range_change) => {
                 let mut unready = context.unready.iter();
-                if !unready.any(|other| holding.waits_for(other)) {
-                    draft.make_ready(holding, *empty, context.unready);
+                if !unready.any(|other| range_change.waits_for(other)) {
+                    draft.make_ready(range_change, *empty, context.unready);
                 }
             }
             // If the lists have changed, the range may have been regained and lost again, so it
             // stays marked for another scan.
             Task::Handed {
-                holding,
+                range_change,
                 note,
-                since,
-            } if holding.lists_epoch(context.view) == *since => draft.put_note(note, None, false),
+                lists_epoch,
+            } if range_change.lists_epoch(context.view) == *lists_epoch => {
+                draft.put_note(note, None, false)
+            }
             Task::Note {
                 key,
                 value,
@@ -146,7 +152,7 @@ impl Replica {
         let Some(bucket) = context.view.bucket(number) else {
             return context.view.had_bucket(number);
         };
-        let unready = |holding: &OwnershipChange| holding.covers(bucket, hash);
+        let unready = |range_change: &OwnershipChange| range_change.covers(bucket, hash);
         context.unready.iter().any(unready)
             || !ReplicaSet::of(context.view, bucket, hash).contains(self.node)
     }

@@ -117,14 +117,14 @@ pub enum Task {
     /// Merges an entry that was streamed from a current replica.
     Copied {
         /// The epoch that set the lists.
-        since: u64,
+        lists_epoch: u64,
         /// The entry.
         entry: CopiedEntry,
     },
     /// Anti-entropy pulled this record from another replica.
     Repaired {
         /// The epoch that set the lists.
-        since: u64,
+        lists_epoch: u64,
         /// That replica's `merged` mark, from before the record was read.
         merged: Stamp,
         /// The record.
@@ -148,7 +148,7 @@ pub enum Task {
     /// Any other must have been cleared key by key.
     Ready {
         /// The gained range.
-        holding: OwnershipChange,
+        range_change: OwnershipChange,
         /// The key that marks it as gained.
         note: Bytes,
         /// The range is already empty, so no deletion is needed.
@@ -157,11 +157,11 @@ pub enum Task {
     /// Marks a lost range as drained: its new replicas lack none of its data.
     Handed {
         /// The lost range.
-        holding: OwnershipChange,
+        range_change: OwnershipChange,
         /// The key that marks it as lost.
         note: Bytes,
         /// The epoch that set the lists under which it was scanned.
-        since: u64,
+        lists_epoch: u64,
     },
     /// Writes or deletes a note, which is an entry of [`Family::Notes`].
     Note {

@@ -73,7 +73,7 @@ impl Replica {
             let why = format!("this node is still at epoch {}", view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
-        self.refuse_since(context, asked.from, asked.since)?;
+        self.check_lists_epoch(context, asked.from, asked.since)?;
         let has_lost = |bucket: &Bucket| {
             let marks = context.marks.at(bucket.number, asked.from);
             context.marks.loss_in(bucket, marks) == Some(Loss::Synced)
@@ -97,44 +97,44 @@ impl Replica {
         Ok(Answer::Copied(page))
     }
 
-    /// Refuses streaming unless this node's lists for the partition are joint and of epoch `since`.
-    fn refuse_since(
+    /// Refuses streaming unless this node's lists for the partition are joint and of epoch `lists_epoch`.
+    fn check_lists_epoch(
         &self,
         context: RequestContext<'_>,
         at: KeyHash,
-        since: u64,
+        lists_epoch: u64,
     ) -> Result<(), Refusal> {
         let table = &context.view.table;
         let partition = at.partition(table.partitions);
         let set = table.lists_epoch(partition);
         if fault!(self, CopiedUnfenced)
             || fault!(self, BehindServes)
-            || set == since && table.joint(partition).is_some()
+            || set == lists_epoch && table.joint(partition).is_some()
         {
             return Ok(());
         }
-        let (kind, why) = match set.cmp(&since) {
+        let (kind, why) = match set.cmp(&lists_epoch) {
             Ordering::Less => (RefusalKind::Behind, "older"),
             Ordering::Equal => (RefusalKind::StaleEpoch, "no longer joint"),
             Ordering::Greater => (RefusalKind::StaleEpoch, "newer"),
         };
         let why = format!(
-            "the request is for preference lists of epoch {since}, but this node's are {why} \
+            "the request is for preference lists of epoch {lists_epoch}, but this node's are {why} \
              (epoch {set})"
         );
         Err(Refusal::new(kind, why))
     }
 
-    /// Validates an entry that was streamed under the lists of epoch `since`. Returns `None` if the
+    /// Validates an entry that was streamed under the lists of epoch `lists_epoch`. Returns `None` if the
     /// bucket was deleted or this node is not a next replica of the key.
     pub(super) fn admit_copied<'a>(
         &self,
         context: RequestContext<'a>,
-        since: u64,
+        lists_epoch: u64,
         entry: &CopiedEntry,
     ) -> Result<Option<KeyLocation<'a>>, Refusal> {
         let (hash, number) = check_key(context.view, &entry.key)?;
-        self.refuse_since(context, hash, since)?;
+        self.check_lists_epoch(context, hash, lists_epoch)?;
         let Some(bucket) = context.view.bucket(number) else {
             if context.view.had_bucket(number) {
                 return Ok(None);

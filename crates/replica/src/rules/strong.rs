@@ -465,8 +465,7 @@ fn shown(
 
 /// Whether a register and its value are readable and intact.
 pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool {
-    let keys = std::slice::from_ref(storage_key);
-    let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
+    let entry = store.get(Family::Records, storage_key);
     let read = show(store, None, false, Stamp(0), storage_key, entry);
     let (Ok(promise), Some((_, bucket, key))) = (read, parse_storage_key(storage_key)) else {
         return false;

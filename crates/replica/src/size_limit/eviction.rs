@@ -500,8 +500,7 @@ impl Candidate {
         recency: &Recency,
         bucket: &Bucket,
     ) -> Option<Head> {
-        let keys = std::slice::from_ref(&self.key);
-        let entry = local.store.read(Family::Records, keys).pop()?;
+        let entry = local.store.get(Family::Records, &self.key);
         let (found, head) = entry.ok().flatten().and_then(Resident::of).unzip();
         if found == Some(self.resident) {
             return head

@@ -24,8 +24,7 @@ impl Rereads {
         key: &Bytes,
         why: String,
     ) -> Result<Option<Bytes>, StoreError> {
-        let found = store.read(Family::Records, std::slice::from_ref(key)).pop();
-        let entry = found.unwrap_or(Ok(None))?;
+        let entry = store.get(Family::Records, key)?;
         self.count += 1;
         self.unchanged = if entry == self.last {
             self.unchanged + 1

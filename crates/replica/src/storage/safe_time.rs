@@ -19,8 +19,7 @@ pub fn save(safe_ms: u64) -> Change {
 /// # Errors
 /// If the store cannot be read.
 pub fn load(store: &impl Store) -> Result<Option<u64>, StoreError> {
-    let entry = store.read(Family::Notes, &[KEY]).pop();
-    Ok(entry.unwrap_or(Ok(None))?.map(|mut value| {
+    Ok(store.get(Family::Notes, &KEY)?.map(|mut value| {
         let intact = unseal(&mut value).ok();
         intact.and(value.try_get_u64().ok()).unwrap_or(0)
     }))

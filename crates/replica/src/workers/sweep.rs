@@ -53,7 +53,7 @@ impl Worker for Sweeper {
             }
         };
         let step_ms = node.budget().sweep_ms(found.cost);
-        let is_over = found.over;
+        let is_over = found.ends_pass;
         plan.count(found.cost);
         self.swept = if is_over { 0 } else { self.swept + found.cost };
         let left = node

@@ -18,6 +18,7 @@ use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::MemberState;
 use annulet_protocol::workers::WorkerState;
 use bytes::Bytes;
+use std::assert_matches;
 
 pub(crate) fn settings() -> Settings {
     Settings {
@@ -272,7 +273,7 @@ fn pages_take_turns_and_missing_entries_are_not_written_to_a_nearly_full_disk() 
         let Action::Ask(Request { lane, .. }) = action else {
             panic!("{action:?}");
         };
-        assert!(matches!(lane, Lane::Transfer));
+        assert_matches!(lane, Lane::Transfer);
         let reached = None;
         let answers = vec![Answer::Copied(Copied { entries, reached })];
         let plan = bench.turn(0, vec![(job, Outcome::Answers(answers, 0))]);
@@ -302,10 +303,7 @@ fn a_page_that_outlives_its_stream_leaves_no_progress() {
     let [(_, Action::Write(writes))] = &plan.actions[..] else {
         panic!("{:?}", plan.actions);
     };
-    assert!(matches!(
-        writes[..],
-        [Mutation::Task(Task::Note { value: None, .. })]
-    ));
+    assert_matches!(writes[..], [Mutation::Task(Task::Note { value: None, .. })]);
 }
 
 #[test]

@@ -195,7 +195,7 @@ impl Proposer {
             MetadataAnswer::Accepted(_)
             | MetadataAnswer::Decided(_)
             | MetadataAnswer::Copied(_)
-            | MetadataAnswer::Stands(_)
+            | MetadataAnswer::LogPosition(_)
             | MetadataAnswer::SealedAbove(_)
             | MetadataAnswer::Unknown => {
                 self.asked[at].reply = VoterReply::Failed;

@@ -25,7 +25,7 @@ use super::proposer::Question;
 use super::{Relation, apply, voters};
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
 use annulet_protocol::limits::GENERATION_MAX;
-use annulet_protocol::metadata::recovery::{ForcedReconfiguration, MemberFound, Seal, Stands};
+use annulet_protocol::metadata::recovery::{ForcedReconfiguration, LogPosition, MemberFound, Seal};
 use annulet_protocol::metadata::{EpochId, EpochRecord, MetadataAnswer, MetadataQuestion};
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -72,7 +72,7 @@ struct MemberRequest {
 #[derive(Clone, Debug)]
 enum MemberReply {
     Nothing,
-    Stands(Box<Stands>, Relation),
+    LogPosition(Box<LogPosition>, Relation),
     /// The node is fenced for this generation, or has an epoch of it.
     Above(u64),
     Failed(String),
@@ -189,7 +189,9 @@ impl Recovery {
         relation: Relation,
     ) -> Vec<Effect> {
         let reply = match answer {
-            MetadataAnswer::Stands(stands) => MemberReply::Stands(stands, relation),
+            MetadataAnswer::LogPosition(log_position) => {
+                MemberReply::LogPosition(log_position, relation)
+            }
             MetadataAnswer::SealedAbove(generation) => MemberReply::Above(generation),
             MetadataAnswer::Refused(why) => MemberReply::Failed(why),
             _ => MemberReply::Failed("unexpected reply: the node may run another version".into()),
@@ -237,28 +239,28 @@ impl Recovery {
 
     /// Evaluates the first round, which only collects log heads.
     fn evaluate_heads(&mut self) -> Vec<Effect> {
-        let ahead = |(node, stands, relation): (NodeId, &Stands, Relation)| {
-            let fetchable = relation == Relation::Ahead && stands.known && !self.fetched;
-            fetchable.then_some((stands.newest.ordinal(), node))
+        let ahead = |(node, log_position, relation): (NodeId, &LogPosition, Relation)| {
+            let fetchable = relation == Relation::Ahead && log_position.known && !self.fetched;
+            fetchable.then_some((log_position.newest.ordinal(), node))
         };
-        if let Some((_, node)) = self.stands().filter_map(ahead).max() {
+        if let Some((_, node)) = self.log_position().filter_map(ahead).max() {
             return self.finish(Outcome::Behind(node));
         }
         let found = match self.found() {
             Ok(found) => found,
             Err(why) => return self.finish(Outcome::Refused(why)),
         };
-        let sealed = |(_, stands, _): (NodeId, &Stands, Relation)| stands.sealed;
-        let begun = self.stands().map(sealed).max() > Some(found.view.tip.generation);
+        let sealed = |(_, log_position, _): (NodeId, &LogPosition, Relation)| log_position.sealed;
+        let begun = self.log_position().map(sealed).max() > Some(found.view.tip.generation);
         let voters = &found.view.tip.keepers;
         let there = voters.iter().filter(|voter| self.answers(**voter));
         let there = there.count();
         let all = voters.len();
         // A recovering voter votes again only after it has heard from enough of the others.
         let can_recover = there == all || there > all.div_ceil(2);
-        let stuck = self
-            .stands()
-            .filter(|(node, stands, _)| stands.recovering && !can_recover && voters.contains(node));
+        let stuck = self.log_position().filter(|(node, log_position, _)| {
+            log_position.recovering && !can_recover && voters.contains(node)
+        });
         if there - stuck.count() > all / 2 && !begun {
             return self.finish(Outcome::Refused(format!(
                 "nothing to recover: {there} of the {all} metadata voters are reachable, which is \
@@ -277,7 +279,7 @@ impl Recovery {
         if !self.proceed {
             return self.finish(Outcome::Possible(reconfiguration));
         }
-        self.answered = self.stands().map(|(node, ..)| node).collect();
+        self.answered = self.log_position().map(|(node, ..)| node).collect();
         self.ask_all()
     }
 
@@ -319,43 +321,46 @@ impl Recovery {
     }
 
     /// The nodes that reported their state.
-    fn stands(&self) -> impl Iterator<Item = (NodeId, &Stands, Relation)> {
+    fn log_position(&self) -> impl Iterator<Item = (NodeId, &LogPosition, Relation)> {
         self.asked.iter().filter_map(|asked| match &asked.reply {
-            MemberReply::Stands(stands, relation) => Some((asked.node, &**stands, *relation)),
+            MemberReply::LogPosition(log_position, relation) => {
+                Some((asked.node, &**log_position, *relation))
+            }
             MemberReply::Nothing | MemberReply::Above(_) | MemberReply::Failed(_) => None,
         })
     }
 
     fn answers(&self, node: NodeId) -> bool {
-        self.stands().any(|(answers, ..)| answers == node)
+        self.log_position().any(|(answers, ..)| answers == node)
     }
 
     /// The highest generation that any node has or is fenced for.
     fn highest(&self) -> u64 {
-        let highest =
-            |(_, stands, _): (NodeId, &Stands, _)| stands.sealed.max(stands.newest.generation);
-        let highest = self.stands().map(highest).max();
+        let highest = |(_, log_position, _): (NodeId, &LogPosition, _)| {
+            log_position.sealed.max(log_position.newest.generation)
+        };
+        let highest = self.log_position().map(highest).max();
         highest.unwrap_or(0).max(self.base.tip.generation)
     }
 
     /// The log of the newest epoch, if it contains every reported log head.
     fn found(&self) -> Result<Found, String> {
-        let own = self.stands().find(|(node, ..)| *node == self.node);
-        if own.is_none_or(|(_, stands, _)| stands.newest != self.base.point()) {
+        let own = self.log_position().find(|(node, ..)| *node == self.node);
+        if own.is_none_or(|(_, log_position, _)| log_position.newest != self.base.point()) {
             let why = "this node received a newer epoch during the recovery, or cannot report its \
                        log head: run the recovery again";
             return Err(why.into());
         }
         let found = self.newest()?;
-        let newer = |(_, stands, relation): &(NodeId, &Stands, Relation)| {
-            let unknown = *relation == Relation::Ahead && !stands.known;
-            unknown && stands.newest.ordinal() > found.view.ordinal()
+        let newer = |(_, log_position, relation): &(NodeId, &LogPosition, Relation)| {
+            let unknown = *relation == Relation::Ahead && !log_position.known;
+            unknown && log_position.newest.ordinal() > found.view.ordinal()
         };
-        if let Some((node, stands, _)) = self.stands().find(newer) {
+        if let Some((node, log_position, _)) = self.log_position().find(newer) {
             return Err(format!(
                 "node {node} has epoch {}, but no reachable node can supply the epochs after {}: \
                  run the recovery on that node",
-                stands.newest.number, found.view.epoch
+                log_position.newest.number, found.view.epoch
             ));
         }
         let was_asked = |id: NodeId| self.asked.iter().any(|asked| asked.node == id);
@@ -366,14 +371,14 @@ impl Recovery {
                 member.address, member.id, self.base.epoch, found.view.epoch
             ));
         }
-        let forks = self.stands().filter(|of| !is_on(&found, of.1, of.2));
+        let forks = self.log_position().filter(|of| !is_on(&found, of.1, of.2));
         let forks: Vec<_> = forks
-            .map(|(node, stands, _)| {
+            .map(|(node, log_position, _)| {
                 let EpochId {
                     generation,
                     number,
                     hash,
-                } = stands.newest;
+                } = log_position.newest;
                 format!("{node} (epoch {number} of generation {generation}, {hash})")
             })
             .collect();
@@ -391,26 +396,26 @@ impl Recovery {
 
     /// The local log, extended to the newest epoch that the replies supply.
     fn newest(&self) -> Result<Found, String> {
-        let ahead = self.stands().filter(|(_, stands, relation)| {
+        let ahead = self.log_position().filter(|(_, log_position, relation)| {
             // Only a log that contains the local head can extend it.
-            *relation == Relation::Ahead && stands.known
+            *relation == Relation::Ahead && log_position.known
         });
-        let farthest = ahead.max_by_key(|(_, stands, _)| stands.newest.ordinal());
+        let farthest = ahead.max_by_key(|(_, log_position, _)| log_position.newest.ordinal());
         let mut found = Found {
             view: self.base.clone(),
             records: Vec::new(),
             hashes: BTreeMap::new(),
         };
-        let Some((node, stands, _)) = farthest else {
+        let Some((node, log_position, _)) = farthest else {
             return Ok(found);
         };
-        for bytes in &stands.records {
+        for bytes in &log_position.records {
             let record = EpochRecord::decode(bytes).map_err(|error| error.to_string())?;
             found.view = apply(&found.view, &record).map_err(|error| error.to_string())?;
             found.hashes.insert(record.number, found.view.tip.hash);
             found.records.push(bytes.clone());
         }
-        if found.view.point() == stands.newest {
+        if found.view.point() == log_position.newest {
             Ok(found)
         } else {
             Err(format!(
@@ -428,10 +433,11 @@ impl Recovery {
             ..
         } = found;
         let at_end = self
-            .stands()
-            .filter(|(_, stands, _)| stands.newest == view.point());
-        let accepted =
-            at_end.filter_map(|(_, stands, _)| Some((stands.ballot, stands.accepted.as_ref()?)));
+            .log_position()
+            .filter(|(_, log_position, _)| log_position.newest == view.point());
+        let accepted = at_end.filter_map(|(_, log_position, _)| {
+            Some((log_position.ballot, log_position.accepted.as_ref()?))
+        });
         if let Some((_, bytes)) = accepted.max_by_key(|(ballot, _)| *ballot) {
             let record = EpochRecord::decode(bytes).map_err(|error| error.to_string())?;
             records.push(bytes.clone());
@@ -439,8 +445,8 @@ impl Recovery {
         }
         // A node whose head precedes the local log's first epoch cannot be caught up from here.
         let reached = self
-            .stands()
-            .filter(|(_, stands, _)| stands.newest.number >= self.first);
+            .log_position()
+            .filter(|(_, log_position, _)| log_position.newest.number >= self.first);
         let answer: Vec<_> = reached.map(|(node, ..)| node).collect();
         let voters = voters::after_recovery(&view.members, &view.tip.keepers, &answer);
         if voters.is_empty() {
@@ -473,11 +479,13 @@ impl Recovery {
         let found = self.newest().ok();
         let view = found.as_ref().map_or(&self.base, |found| &found.view);
         let members = self.asked.iter().map(|asked| match &asked.reply {
-            MemberReply::Stands(stands, relation) => MemberFound {
+            MemberReply::LogPosition(log_position, relation) => MemberFound {
                 id: asked.node,
-                newest: Some(stands.newest),
-                sealed: stands.sealed,
-                forks: found.as_ref().is_some_and(|f| !is_on(f, stands, *relation)),
+                newest: Some(log_position.newest),
+                sealed: log_position.sealed,
+                forks: found
+                    .as_ref()
+                    .is_some_and(|f| !is_on(f, log_position, *relation)),
                 why: String::new(),
             },
             MemberReply::Nothing | MemberReply::Above(_) | MemberReply::Failed(_) => MemberFound {
@@ -490,7 +498,7 @@ impl Recovery {
                     MemberReply::Above(generation) => {
                         format!("the node is fenced for generation {generation}")
                     }
-                    MemberReply::Nothing | MemberReply::Stands(..) => {
+                    MemberReply::Nothing | MemberReply::LogPosition(..) => {
                         "the recovery did not wait for its reply".into()
                     }
                 },
@@ -507,11 +515,11 @@ impl Recovery {
 }
 
 /// Whether a node's log head is in the log that was found.
-fn is_on(found: &Found, stands: &Stands, relation: Relation) -> bool {
-    let EpochId { number, hash, .. } = stands.newest;
+fn is_on(found: &Found, log_position: &LogPosition, relation: Relation) -> bool {
+    let EpochId { number, hash, .. } = log_position.newest;
     match relation {
         Relation::Same | Relation::Behind => true,
-        Relation::Ahead => stands.known && found.hashes.get(&number) == Some(&hash),
+        Relation::Ahead => log_position.known && found.hashes.get(&number) == Some(&hash),
         Relation::Fork | Relation::Abandoned => false,
     }
 }

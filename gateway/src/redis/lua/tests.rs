@@ -6,6 +6,7 @@ use annulet_redis::plan::{Consistency, Rules};
 use annulet_redis::script::{Cache, Call, Purpose};
 use annulet_redis::{Reason, Reply};
 use prometheus_client::metrics::gauge::Gauge;
+use std::assert_matches;
 use std::sync::Arc;
 
 /// Runs scripts on the absent key `k`, as one transaction.
@@ -193,15 +194,12 @@ async fn scripts_can_reach_no_table_that_a_later_one_shares() {
         end
         visit(_G) visit(getmetatable(''))
         return count";
-    assert!(matches!(reply(walk).await, Reply::Integer(9..)));
+    assert_matches!(reply(walk).await, Reply::Integer(9..));
     for name in [
         "require", "getfenv", "setfenv", "debug", "io", "print", "newproxy",
     ] {
         let reply = reply(&format!("return {name}")).await;
-        assert!(
-            matches!(&reply, Reply::Error(why) if why.contains("nonexistent")),
-            "{reply:?}"
-        );
+        assert_matches!(&reply, Reply::Error(why) if why.contains("nonexistent"));
     }
     let seeded = "math.randomseed(1) KEYS[2] = 1 return math.random(2^30)";
     let next = "return {#KEYS, math.random(2^30)}";
@@ -217,10 +215,10 @@ async fn in_an_lww_bucket_only_a_script_that_writes_is_refused() {
         "redis.call('set', KEYS[1], 1)",
     ];
     let (replies, write) = run_in(Consistency::Lww, &sources).await;
-    assert!(matches!(
+    assert_matches!(
         replies[..],
         [Reply::Integer(0), Reply::Refusal(Reason::Mode, _)]
-    ));
+    );
     assert_eq!(write, None);
     assert!(run_in(Consistency::Approximate, &sources).await.1.is_some());
 }

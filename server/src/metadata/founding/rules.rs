@@ -41,7 +41,8 @@ pub(crate) struct Candidate {
     pub(crate) value_bytes_max: Option<u32>,
     pub(crate) feature_level: u32,
     /// Whether a member of a cluster has recently sent a heartbeat to its address.
-    pub(crate) is_sought: bool,
+    #[serde(rename = "is_sought")]
+    pub(crate) is_known_to_a_cluster: bool,
     /// Whether it holds a request of `annulet cluster found`.
     pub(crate) is_permitted: bool,
 }
@@ -49,7 +50,7 @@ pub(crate) struct Candidate {
 /// The result of asking one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    Stands(StartupReport),
+    Report(StartupReport),
     /// A node serves there, so it has a view.
     Running,
     Unreachable(String),
@@ -122,12 +123,12 @@ impl Founding {
     fn check_own_address(&self, answers: &BTreeMap<String, Answer>) -> Result<(), String> {
         let MemberEntry { id, address, .. } = &self.own.member;
         match answers.get(address) {
-            Some(Answer::Stands(StartupReport::Empty(found))) if found.member.id == *id => Ok(()),
+            Some(Answer::Report(StartupReport::Empty(found))) if found.member.id == *id => Ok(()),
             Some(Answer::Unreachable(why)) => Err(format!(
                 "it cannot reach its own address `{address}` ({why}); check `advertise`, `listen` \
                  and name resolution"
             )),
-            Some(Answer::Stands(_) | Answer::Running) | None => Err(format!(
+            Some(Answer::Report(_) | Answer::Running) | None => Err(format!(
                 "another node answers at its address `{address}`; give each node its own \
                  `advertise`"
             )),
@@ -167,13 +168,13 @@ impl Founding {
         answer: Option<&'a Answer>,
     ) -> Result<&'a Candidate, String> {
         let peer = match answer {
-            Some(Answer::Stands(StartupReport::Empty(peer))) => peer,
+            Some(Answer::Report(StartupReport::Empty(peer))) => peer,
             Some(Answer::Unreachable(why)) => return Err(format!("is unreachable ({why})")),
-            Some(Answer::Stands(StartupReport::Starting) | Answer::Running) | None => {
+            Some(Answer::Report(StartupReport::Starting) | Answer::Running) | None => {
                 return Err("is starting".into());
             }
         };
-        if peer.is_sought {
+        if peer.is_known_to_a_cluster {
             return Err("receives heartbeats from a node of an existing cluster".into());
         }
         if peer.member.address != address {

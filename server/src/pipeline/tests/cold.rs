@@ -6,6 +6,7 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::rebalance::CopiedEntry;
 use annulet_replica::storage::layout::encode_whole;
 use annulet_ring::placement::replicas::ReplicaSet;
+use std::assert_matches;
 
 /// Adds latency to reads, and records which threads make them.
 #[derive(Default)]
@@ -87,7 +88,7 @@ async fn assert_peak_reads(
     while bench.probe.disk.peak(family) < peak && clock::now() < deadline {
         let asked = requests.iter().map(|request| bench.ask(request.clone()));
         for answers in futures_util::future::join_all(asked).await {
-            assert!(matches!(kinds(&answers.unwrap())[0], "found" | "written"));
+            assert_matches!(kinds(&answers.unwrap())[0], "found" | "written");
         }
     }
     assert_eq!(bench.probe.disk.peak(family), peak);
@@ -169,7 +170,7 @@ fn repair(view: &View, key: &'static str, stamp: u64) -> Mutation {
     };
     let hash = view.hash(GROUP, key.as_bytes());
     Mutation::Task(Task::Repaired {
-        since: ReplicaSet::of(view, view.bucket(GROUP).unwrap(), hash).epoch,
+        lists_epoch: ReplicaSet::of(view, view.bucket(GROUP).unwrap(), hash).epoch,
         merged: Default::default(),
         entry: CopiedEntry {
             key: storage_key(hash, GROUP, key.as_bytes()),
@@ -228,7 +229,7 @@ async fn repairs_and_scans_prefetch_and_still_see_intervening_writes() {
     assert_eq!(disk.by_shards.load(Ordering::SeqCst), 0);
     for (key, value) in [("hot", "newest"), ("0", "repaired")] {
         let found = bench.ask(vec![get(GROUP, key)]).await.unwrap();
-        assert!(matches!(&found[0], Answer::Found(record) if record.value == value));
+        assert_matches!(&found[0], Answer::Found(record) if record.value == value);
     }
     let records = bench.probe.inner.entries(Family::Records);
     assert_eq!(pipeline.ranges().fingerprints.mismatches(&records), []);

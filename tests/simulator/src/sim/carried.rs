@@ -119,7 +119,10 @@ impl World {
             for key in 0..self.scenario.keys {
                 let bytes = key_bytes(key);
                 let hash = view.hash(number, &bytes);
-                if lost.iter().any(|holding| holding.covers(bucket, hash)) {
+                if lost
+                    .iter()
+                    .any(|range_change| range_change.covers(bucket, hash))
+                {
                     let place = storage_key(hash, number, &bytes);
                     let store = &self.servers[server].store;
                     // A copy that fails its checksum cannot be handed off.

@@ -61,7 +61,7 @@ struct Fact {
     needs: Needs,
     what: FactKind,
     /// The epoch that set the preference lists which the operation used.
-    since: u64,
+    lists_epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +87,7 @@ struct Pending {
     moves: u64,
     lags: bool,
     /// The epoch that set the preference lists which it uses, once that is known.
-    since: u64,
+    lists_epoch: u64,
 }
 
 /// The result of a read.
@@ -129,15 +129,15 @@ impl Causal {
             losses,
             moves,
             lags,
-            since: 0,
+            lists_epoch: 0,
         };
         self.pending.insert(op, pending);
     }
 
     /// Records the epoch that set the preference lists which a finishing operation used.
-    pub(crate) fn used_lists(&mut self, op: u64, since: u64) {
+    pub(crate) fn used_lists(&mut self, op: u64, lists_epoch: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
-            pending.since = since;
+            pending.lists_epoch = lists_epoch;
         }
     }
 
@@ -309,7 +309,9 @@ impl Causal {
         let mut found = BTreeSet::new();
         for fact in &pending.floor {
             let kept = pending.moves == self.moves || fact.needs.is_majority(replicas);
-            let behind = pending.needs.may_miss(pending.since, fact.since);
+            let behind = pending
+                .needs
+                .may_miss(pending.lists_epoch, fact.lists_epoch);
             if exempt || behind || !kept || !fact.needs.meets(pending.needs, replicas) {
                 continue;
             }
@@ -412,8 +414,12 @@ impl Causal {
         let known = !pending.lags || needs.is_majority(key.replicas);
         let same = pending.moves == self.moves && known;
         if (key.group || pending.losses == self.losses) && same {
-            let since = pending.since;
-            key.facts.insert(Fact { needs, what, since });
+            let lists_epoch = pending.lists_epoch;
+            key.facts.insert(Fact {
+                needs,
+                what,
+                lists_epoch,
+            });
         }
     }
 
@@ -445,9 +451,9 @@ mod tests {
     use super::*;
     use annulet_protocol::level::Level;
 
-    /// The oracle that rejects an empty read under the lists of epoch `since`, after the only
+    /// The oracle that rejects an empty read under the lists of epoch `lists_epoch`, after the only
     /// replica under the lists of epoch 5 has acknowledged a put.
-    fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
+    fn shows_nothing(level: Level, lists_epoch: u64) -> Option<&'static str> {
         let key = (5, 0);
         let replicas = [1, 0, 0];
         let needs = |level, side| Needs::of(level, side, replicas, 0).unwrap();
@@ -460,7 +466,7 @@ mod tests {
         causal.used_lists(1, 5);
         causal.written(1);
         causal.begin(2, key, needs(level, Side::Read));
-        causal.used_lists(2, since);
+        causal.used_lists(2, lists_epoch);
         let nothing = Shown {
             all: Vec::new(),
             live: Vec::new(),

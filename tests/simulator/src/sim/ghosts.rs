@@ -24,7 +24,10 @@ impl World {
         let mut batch = Batch::new();
         for key in ghosts {
             let hash = view.hash(GROUP, &key);
-            if gained.iter().any(|holding| holding.covers(bucket, hash)) {
+            if gained
+                .iter()
+                .any(|range_change| range_change.covers(bucket, hash))
+            {
                 let op = OpId {
                     client: Incarnation([1; 16]),
                     sequence: 1,

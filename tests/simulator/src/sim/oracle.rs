@@ -89,7 +89,7 @@ struct Key {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Purged {
     pub(crate) version: Version,
-    pub(crate) since: u64,
+    pub(crate) lists_epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ struct Fact {
     by: u64,
     by_read: bool,
     /// The epoch that set the preference lists which that operation used.
-    since: u64,
+    lists_epoch: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +112,7 @@ struct Pending {
     moves: u64,
     lags: bool,
     /// The epoch that set the preference lists which the operation uses, once that is known.
-    since: u64,
+    lists_epoch: u64,
 }
 
 /// Half of the skew that nodes accept. A client's clock follows timestamps this far ahead.
@@ -162,17 +162,17 @@ impl Oracle {
                 losses,
                 moves,
                 lags,
-                since: 0,
+                lists_epoch: 0,
             },
         );
     }
 
     /// Records the epoch that set the preference lists which a finishing operation used.
-    pub(crate) fn used_lists(&mut self, op: u64, since: u64) {
+    pub(crate) fn used_lists(&mut self, op: u64, lists_epoch: u64) {
         if let Some(pending) = self.pending.get_mut(&op) {
-            pending.since = since;
+            pending.lists_epoch = lists_epoch;
         }
-        self.causal.used_lists(op, since);
+        self.causal.used_lists(op, lists_epoch);
     }
 
     /// A write's record, as it is first sent.
@@ -360,7 +360,9 @@ impl Oracle {
             let kept = pending.moves == self.moves || needs.is_majority(replica_count);
             let seen = shown >= Some(fact.fresh)
                 || !live && self.may_be_purged(pending.key, fact.fresh, at_ms);
-            let behind = pending.needs.may_miss(pending.since, fact.since);
+            let behind = pending
+                .needs
+                .may_miss(pending.lists_epoch, fact.lists_epoch);
             if seen || exempt || behind || !kept || !needs.meets(pending.needs, replica_count) {
                 continue;
             }
@@ -468,7 +470,7 @@ impl Oracle {
             tombstone: head.kind == Kind::Tombstone,
             by: op,
             by_read,
-            since: pending.since,
+            lists_epoch: pending.lists_epoch,
         };
         let known = key.facts.entry(needs).or_insert(fact);
         if fact.fresh > known.fresh {
@@ -487,16 +489,21 @@ impl Oracle {
         self.marks.get(&bucket).map(|m| m.1).unwrap_or_default()
     }
 
-    /// A replica has purged a record. `since`: the epoch of the preference lists from which on its
+    /// A replica has purged a record. `lists_epoch`: the epoch of the preference lists from which on its
     /// version must not be served, if that is certain.
-    pub(crate) fn purged(&mut self, key: KeyId, head: &Head, since: Option<u64>) {
+    pub(crate) fn purged(&mut self, key: KeyId, head: &Head, lists_epoch: Option<u64>) {
         let Some(key) = self.keys.get_mut(&key) else {
             return;
         };
         let version = head.version;
         key.purged = key.purged.max(Some(freshness(head)));
         if key.buried.is_none_or(|buried| buried.version < version) {
-            key.buried = since.map(|since| Purged { version, since }).or(key.buried);
+            key.buried = lists_epoch
+                .map(|lists_epoch| Purged {
+                    version,
+                    lists_epoch,
+                })
+                .or(key.buried);
         }
     }
 
@@ -588,9 +595,9 @@ mod tests {
     use annulet_protocol::record::Origin;
     use bytes::Bytes;
 
-    /// The oracle, if any, that an empty read under the preference lists of epoch `since` violates
+    /// The oracle, if any, that an empty read under the preference lists of epoch `lists_epoch` violates
     /// after the only replica under the lists of epoch 5 has accepted a write.
-    fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
+    fn shows_nothing(level: Level, lists_epoch: u64) -> Option<&'static str> {
         let key = (4, 0);
         let replica_count = [1, 0, 0];
         let needs = |level, side| Needs::of(level, side, replica_count, 0).unwrap();
@@ -609,7 +616,7 @@ mod tests {
         oracle.used_lists(1, 5);
         oracle.written(1, record.head.version);
         oracle.begin(2, key, needs(level, Side::Read));
-        oracle.used_lists(2, since);
+        oracle.used_lists(2, lists_epoch);
         let nothing = ReadDone {
             length: None,
             head: None,

@@ -209,7 +209,7 @@ impl World {
             let head = record.head;
             let has_returned = head.version <= dead.version
                 && head.is_live(self.true_ms() + self.oracle.expiry_margin_ms())
-                && table.lists_epoch(hash.partition(table.partitions)) >= dead.since
+                && table.lists_epoch(hash.partition(table.partitions)) >= dead.lists_epoch
                 && record.verify(bucket, &read.key).is_ok();
             has_returned.then(|| format!("s{server} serves {head:?} of {bucket}/{key}: {dead:?}"))
         });

@@ -108,7 +108,7 @@ impl World {
         let mut effects = VecDeque::from(recovery.start());
         while let Some(effect) = effects.pop_front() {
             let next = match effect {
-                Effect::Ask(to, asked) => match self.stands(by, to.node, asked) {
+                Effect::Ask(to, asked) => match self.log_position(by, to.node, asked) {
                     Some((answer, relation)) => recovery.handle_answer(to, answer, relation),
                     None => recovery.handle_failure(to, "no answer".into()),
                 },
@@ -132,7 +132,7 @@ impl World {
 
     /// Asks a member for its log state. Returns the answer and its relation to the metadata log of
     /// the node `by`, or `None` if the member does not answer.
-    fn stands(
+    fn log_position(
         &mut self,
         by: usize,
         node: NodeId,
@@ -151,8 +151,12 @@ impl World {
         let answer = self.relay_answer(server, step.answer);
         let at = &self.servers[by];
         let relation = match &answer {
-            MetadataAnswer::Stands(stands) => {
-                let relation = at.part.as_ref()?.log.relation(&at.store, stands.newest);
+            MetadataAnswer::LogPosition(log_position) => {
+                let relation = at
+                    .part
+                    .as_ref()?
+                    .log
+                    .relation(&at.store, log_position.newest);
                 relation.expect("metadata is never corrupt here")
             }
             _ => Relation::Same,

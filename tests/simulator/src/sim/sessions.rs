@@ -52,9 +52,9 @@ pub(crate) enum News {
         known: BTreeSet<u64>,
         live: BTreeSet<u64>,
     },
-    /// The put in `stands`, if any, is live. The puts that the write had seen are removed.
+    /// The put in `log_position`, if any, is live. The puts that the write had seen are removed.
     Written {
-        stands: Option<u64>,
+        log_position: Option<u64>,
         seen: BTreeSet<u64>,
     },
 }
@@ -76,10 +76,10 @@ impl Steps {
                 before.extend(live);
                 before.retain(|put| !gone.contains(put));
             }
-            News::Written { stands, seen } => {
+            News::Written { log_position, seen } => {
                 gone.extend(seen.intersection(before));
                 before.retain(|put| !seen.contains(put));
-                before.extend(stands);
+                before.extend(log_position);
             }
         }
     }

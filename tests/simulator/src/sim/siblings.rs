@@ -180,7 +180,7 @@ impl World {
         let all: Vec<_> = record.map(|one| one.write.value.clone()).collect();
         let news = News::Written {
             // It may have been overwritten before its answer came.
-            stands: Some(op).filter(|op| self.oracle.causal.numbers(&all).contains(op)),
+            log_position: Some(op).filter(|op| self.oracle.causal.numbers(&all).contains(op)),
             seen: self.oracle.causal.seen_before(op),
         };
         self.session_saw_siblings(client, key, &done.record, level, news);
@@ -226,7 +226,7 @@ impl World {
         if let Ok(seen) = Siblings::unseal(key.0, &bytes, context) {
             let (_, level) = self.floor_of(client, op);
             let news = News::Written {
-                stands: None,
+                log_position: None,
                 seen: self.oracle.causal.seen_before(op),
             };
             self.session_saw_siblings(client, key, &seen, level, news);

@@ -1,5 +1,5 @@
 //! Starts the clusters for the tests of all languages, and runs a command that finds them through
-//! `ANNULET_SCENE`: `annulet-fixture COMMAND [ARGUMENT...]`. It fails if the command fails.
+//! `ANNULET_TESTBED`: `annulet-fixture COMMAND [ARGUMENT...]`. It fails if the command fails.
 //! `ANNULET_PROFILE` names an admin profile for the three-node cluster, on which the
 //! documentation's examples run.
 //!

@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The variable that names the file which locates the clusters, profiles and cases.
-pub const FIXTURE_VARIABLE: &str = "ANNULET_SCENE";
+pub const FIXTURE_VARIABLE: &str = "ANNULET_TESTBED";
 /// The variable that lists the clusters' directories, colon-separated, for sandboxed toolchains.
-pub const DIRECTORIES_VARIABLE: &str = "ANNULET_SCENE_FOLDERS";
+pub const DIRECTORIES_VARIABLE: &str = "ANNULET_TESTBED_FOLDERS";
 
 /// Buckets in addition to those of every test cluster.
 const BUCKETS: &str = r#"
@@ -98,7 +98,7 @@ impl Fixture {
 
     /// The file that locates the clusters, profiles and cases.
     pub fn file(&self) -> PathBuf {
-        self.main.directory().join("scene.json")
+        self.main.directory().join("testbed.json")
     }
 
     /// The clusters' directories.

@@ -57,10 +57,13 @@ pub(super) fn reply(bytes: &[u8]) -> bool {
         MetadataAnswer::Promised(promised) => promised.record.as_ref().map_or(0, |r| r.len()),
         MetadataAnswer::Decided(decided) => decided.record.len(),
         MetadataAnswer::Refused(why) => why.len(),
-        MetadataAnswer::Stands(stands) => {
-            assert!(stands.records.len() <= EPOCHS_MAX);
-            let accepted = stands.accepted.as_ref().map_or(0, |record| record.len());
-            stands.records.iter().map(|r| r.len()).sum::<usize>() + accepted
+        MetadataAnswer::LogPosition(log_position) => {
+            assert!(log_position.records.len() <= EPOCHS_MAX);
+            let accepted = log_position
+                .accepted
+                .as_ref()
+                .map_or(0, |record| record.len());
+            log_position.records.iter().map(|r| r.len()).sum::<usize>() + accepted
         }
         MetadataAnswer::Holds(_)
         | MetadataAnswer::Accepted(_)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// What the other regions have yet to forward to one region.
 #[derive(Debug, Default)]
-struct Backlog<'a> {
+struct ForwardingBacklog<'a> {
     region: &'a str,
     /// Of the nodes that have reported.
     lag_ms: u64,
@@ -30,14 +30,14 @@ pub(super) fn lines(view: &View, summary: &ClusterSummary) -> Vec<String> {
     });
     let backlogs = backlogs(view, summary);
     controllers
-        .chain(backlogs.iter().map(Backlog::text))
+        .chain(backlogs.iter().map(ForwardingBacklog::text))
         .collect()
 }
 
 /// Adds the fields `forwarding` and `controllers` to a status.
 pub(crate) fn add_json(status: &mut Value, view: &View, summary: &ClusterSummary) {
     let backlogs = backlogs(view, summary);
-    status["forwarding"] = backlogs.iter().map(Backlog::to_json).collect();
+    status["forwarding"] = backlogs.iter().map(ForwardingBacklog::to_json).collect();
     let controllers = summary.controllers.iter().map(|controller| {
         let mut node = addresses(view, &[controller.node]).swap_remove(0);
         node["unreachable"] = addresses(view, &controller.unreachable).into();
@@ -47,14 +47,14 @@ pub(crate) fn add_json(status: &mut Value, view: &View, summary: &ClusterSummary
 }
 
 /// One for each region, if there are several. Nodes and regions that are marked lost do not count.
-fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<Backlog<'a>> {
+fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<ForwardingBacklog<'a>> {
     let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
     let backlog = |region: &'a str| {
         let senders = members().filter(|member| member.region != region).count() as u64;
-        let mut backlog = Backlog {
+        let mut backlog = ForwardingBacklog {
             region,
             unreported: senders,
-            ..Backlog::default()
+            ..ForwardingBacklog::default()
         };
         for pair in summary.forwarding.iter().filter(|p| p.to.region == region) {
             backlog.lag_ms = backlog.lag_ms.max(pair.to.lag_ms);
@@ -67,7 +67,7 @@ fn backlogs<'a>(view: &'a View, summary: &ClusterSummary) -> Vec<Backlog<'a>> {
     regions.filter_map(|table| backlog(&table.region)).collect()
 }
 
-impl Backlog<'_> {
+impl ForwardingBacklog<'_> {
     fn text(&self) -> String {
         let region = output::readable(self.region.as_bytes());
         let lag = repair::duration(self.lag_ms);

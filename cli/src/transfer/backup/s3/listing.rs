@@ -19,7 +19,7 @@ struct Filter(HttpClient);
 
 /// An object or a common prefix.
 #[derive(Deserialize)]
-struct Entry {
+struct ListedObject {
     #[serde(rename = "Key", alias = "Prefix")]
     name: String,
 }
@@ -61,7 +61,8 @@ fn filter(listing: &[u8]) -> Result<Vec<u8>, quick_xml::DeError> {
             _ => false,
         };
         let part = &listing[start..reader.buffer_position() as usize];
-        if !is_entry || is_representable(&quick_xml::de::from_reader::<_, Entry>(part)?.name) {
+        if !is_entry || is_representable(&quick_xml::de::from_reader::<_, ListedObject>(part)?.name)
+        {
             kept.extend(part);
         }
     }

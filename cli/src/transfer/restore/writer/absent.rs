@@ -17,11 +17,11 @@ struct Key<'a> {
     record: &'a Record,
     /// Its name in the journal.
     name: String,
-    state: Cell<State>,
+    state: Cell<KeyState>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum State {
+enum KeyState {
     /// It is not known whether the key exists.
     Unchecked,
     /// The key was absent, and this many values are acknowledged. More may be stored.
@@ -43,9 +43,9 @@ impl Writer<'_> {
         let keys = batch.iter().zip(positions).map(|(record, position)| {
             let name = journal::record_name(target, chunk, *position);
             let state = Cell::new(if self.journal.is_incomplete(&name) {
-                State::Begun(0)
+                KeyState::Begun(0)
             } else {
-                State::Unchecked
+                KeyState::Unchecked
             });
             Key {
                 record,
@@ -61,7 +61,9 @@ impl Writer<'_> {
             join_all(writes).await.into_iter().collect()
         };
         retry::<()>(attempt, |text| self.progress.say(text)).await?;
-        let restored = keys.iter().filter(|key| key.state.get() == State::Restored);
+        let restored = keys
+            .iter()
+            .filter(|key| key.state.get() == KeyState::Restored);
         let mut tally = Tally::of(restored.map(|key| key.record));
         tally.existing = keys.len() as u64 - tally.keys;
         Ok(tally)
@@ -78,40 +80,40 @@ impl Writer<'_> {
         let Record { key: name, values } = key.record;
         let has_siblings = values.len() > 1 && !self.is_dry_run;
         let missing = match key.state.get() {
-            State::Restored | State::Existing => return Ok(()),
+            KeyState::Restored | KeyState::Existing => return Ok(()),
             // A dry run creates no bucket.
-            State::Unchecked if self.is_dry_run && target.existing.is_none() => Some(Vec::new()),
-            State::Unchecked => {
+            KeyState::Unchecked if self.is_dry_run && target.existing.is_none() => Some(Vec::new()),
+            KeyState::Unchecked => {
                 let exists = |options| async move { bucket.exists_with(name, &options).await };
                 (!self.read_all(mode, exists).await?).then(|| (0..values.len()).collect())
             }
-            State::Begun(acknowledged) => {
+            KeyState::Begun(acknowledged) => {
                 let get = |options| async move { bucket.get_with(name, &options).await };
                 let entry = self.read_all(mode, get).await?;
                 remaining(target, values, acknowledged, entry.as_ref())
             }
         };
         let Some(missing) = missing else {
-            key.state.set(State::Existing);
+            key.state.set(KeyState::Existing);
             return Ok(());
         };
-        if key.state.get() == State::Unchecked {
+        if key.state.get() == KeyState::Unchecked {
             if has_siblings {
                 self.journal.begin_record(&key.name).await?;
             }
-            key.state.set(State::Begun(0));
+            key.state.set(KeyState::Begun(0));
         }
         for index in missing.into_iter().filter(|_| !self.is_dry_run) {
             if !self.add(bucket, mode, name, &values[index]).await? {
-                key.state.set(State::Existing);
+                key.state.set(KeyState::Existing);
                 return Ok(());
             }
-            key.state.set(State::Begun(index + 1));
+            key.state.set(KeyState::Begun(index + 1));
         }
         if has_siblings {
             self.journal.end_record(&key.name).await?;
         }
-        key.state.set(State::Restored);
+        key.state.set(KeyState::Restored);
         Ok(())
     }
 

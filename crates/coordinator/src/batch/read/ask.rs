@@ -1,6 +1,6 @@
 //! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
-use super::{BatchRead, BatchedRead, KEYS_MAX, State, shared_attempt};
+use super::{BatchRead, BatchedRead, KEYS_MAX, KeyState, shared_attempt};
 use crate::attempts::{Plan, Waits};
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
@@ -180,7 +180,7 @@ impl<R: BatchedRead> BatchRead<R> {
         let mut unsent = Unsent::default();
         for (index, _) in keys {
             let key = &self.keys[*index];
-            if !matches!(key.state, State::Checked(_)) {
+            if !matches!(key.state, KeyState::Checked(_)) {
                 continue;
             }
             let Route { order, asked, .. } = &self.routes[key.route];

@@ -6,6 +6,7 @@ use crate::testing::*;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Absent, Answer, Lacking, Operation, RefusalKind, Written};
 use annulet_protocol::record::Record;
+use std::assert_matches;
 
 const UNTIL_MS: u64 = WALL_MS + 60_000;
 const LACKING: Answer = Answer::Lacking(Lacking {});
@@ -141,7 +142,7 @@ fn replica_that_lacks_the_version_is_repaired_with_the_new_expiry() {
     assert_eq!(incoming.record.head.expiry, rig.machine.expiry());
     assert_eq!(incoming.record.verify(BUCKET, KEY), Ok(()));
     rig.answer(1, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     rig.answer(3, WRITTEN);
     assert!(rig.machine.is_finished());
 }
@@ -153,7 +154,7 @@ fn repair_reads_another_replica_if_the_first_is_corrupt() {
     rig.answer(2, WRITTEN);
     rig.answer(2, refusal(RefusalKind::Corrupt));
     rig.answer(3, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     assert_eq!(rig.sent_since(6), [(3, "read")]);
     rig.answer(3, Answer::Found(session()));
     assert_eq!(rig.sent_since(7), [(1, "repair")]);
@@ -203,7 +204,7 @@ fn new_view_restarts_the_current_phase() {
         assert_eq!(rig.done, None);
         rig.respond(node, 2, Ok(WRITTEN));
     }
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 
     let mut rig = touch();
     rig.view(&view(2));
@@ -247,9 +248,6 @@ fn a_touch_that_loses_to_eviction_finds_no_value() {
         assert_eq!(rig.done, None);
         rig.answer(node, LACKING);
     }
-    assert!(matches!(
-        rig.done,
-        Some(Ok(TouchDone { touched: None, .. }))
-    ));
+    assert_matches!(rig.done, Some(Ok(TouchDone { touched: None, .. })));
     assert!(rig.machine.is_finished());
 }

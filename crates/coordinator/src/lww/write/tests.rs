@@ -8,6 +8,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::placement::{Joint, RegionTable};
 use annulet_protocol::view::{Member, View};
+use std::assert_matches;
 
 mod forward;
 mod hints;
@@ -96,7 +97,7 @@ fn duplicate_acknowledgements_count_once() {
     }
     assert_eq!(rig.done, None);
     rig.answer(2, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -110,7 +111,7 @@ fn response_to_an_earlier_attempt_is_ignored() {
     assert_eq!(rig.done, None, "the stale response was counted");
     rig.pass(20);
     rig.answer(1, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -258,7 +259,7 @@ fn new_view_resends_the_same_record_and_discards_earlier_responses() {
     rig.respond(4, 2, Ok(WRITTEN));
     assert_eq!(rig.done, None, "counted a response from the old epoch");
     rig.respond(2, 2, Ok(WRITTEN));
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -349,7 +350,7 @@ fn view_change_does_not_need_retry_budget() {
     for node in [1, 2, 4] {
         rig.respond(node, 2, Ok(WRITTEN));
     }
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -415,7 +416,7 @@ fn view_with_the_same_replicas_restarts_a_write_only_if_requested() {
     rig.view(&grown_view());
     assert_eq!(rig.sent.len(), 3);
     rig.answer(2, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     // If a node asked for the new view, the write restarts instead of waiting for that node.
     let mut rig = put(Level::Quorum);
     rig.respond(1, 2, Ok(refusal(RefusalKind::StaleEpoch)));

@@ -29,7 +29,7 @@ pub enum Step {
 pub struct Acquisition {
     id: OpId,
     deadline_ms: u64,
-    state: State,
+    state: AcquireState,
     waits: u32,
     error: Error,
     may_hold: bool,
@@ -47,7 +47,7 @@ pub(super) struct Announcement {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum AcquireState {
     Ready,
     Free,
     Blocked,
@@ -61,7 +61,7 @@ impl Acquisition {
         Self {
             id,
             deadline_ms,
-            state: State::Ready,
+            state: AcquireState::Ready,
             waits: 0,
             error: busy(),
             may_hold: false,
@@ -86,17 +86,17 @@ impl Acquisition {
     pub fn step(&mut self, access: Access, now_ms: u64) -> Step {
         let is_late = now_ms >= self.deadline_ms;
         match (self.state, access) {
-            (State::Granted(lease), _) => Step::Done(Ok(lease)),
-            (State::Failed, _) => Step::Done(Err(self.error.clone())),
-            (State::Blocked, _) if is_late => Step::Done(Err(self.error.clone())),
-            (State::Blocked, _) => self.wait(access, now_ms),
-            (State::Free, Access::Yielding) if !is_late => self.wait(access, now_ms),
-            (State::Free, _) => Step::Write,
-            (State::Ready, Access::HeldLocally) if self.waits == 0 && !is_late => {
+            (AcquireState::Granted(lease), _) => Step::Done(Ok(lease)),
+            (AcquireState::Failed, _) => Step::Done(Err(self.error.clone())),
+            (AcquireState::Blocked, _) if is_late => Step::Done(Err(self.error.clone())),
+            (AcquireState::Blocked, _) => self.wait(access, now_ms),
+            (AcquireState::Free, Access::Yielding) if !is_late => self.wait(access, now_ms),
+            (AcquireState::Free, _) => Step::Write,
+            (AcquireState::Ready, Access::HeldLocally) if self.waits == 0 && !is_late => {
                 self.wait(access, now_ms)
             }
-            (State::Ready, Access::Open) if !self.announcement.is_made => Step::Write,
-            (State::Ready, _) => Step::Read,
+            (AcquireState::Ready, Access::Open) if !self.announcement.is_made => Step::Write,
+            (AcquireState::Ready, _) => Step::Read,
         }
     }
 
@@ -117,7 +117,7 @@ impl Acquisition {
     /// Takes the result of [`Step::Read`].
     pub fn handle_read(&mut self, result: Result<Holder>, now_ms: u64) {
         match result {
-            Ok(Holder::None) => (self.state, self.error) = (State::Free, busy()),
+            Ok(Holder::None) => (self.state, self.error) = (AcquireState::Free, busy()),
             Ok(Holder::This(lease)) => self.grant(lease, now_ms),
             Ok(Holder::Another(value)) => {
                 let last = &mut self.announcement;
@@ -152,7 +152,7 @@ impl Acquisition {
     }
 
     fn wait(&mut self, access: Access, now_ms: u64) -> Step {
-        self.state = State::Ready;
+        self.state = AcquireState::Ready;
         self.waits = self.waits.saturating_add(1);
         let wait_ms = match access {
             // The release wakes the waiter. Polling only detects that the holder lost the lock.
@@ -165,7 +165,7 @@ impl Acquisition {
     fn grant(&mut self, lease: Lease, now_ms: u64) {
         self.may_hold = true;
         if lease.is_held(now_ms) {
-            self.state = State::Granted(lease);
+            self.state = AcquireState::Granted(lease);
         } else {
             let why = "the lock expired before it was granted: use a longer TTL";
             self.block(refusal(ErrorKind::Timeout, why));
@@ -173,15 +173,15 @@ impl Acquisition {
     }
 
     fn block(&mut self, error: Error) {
-        self.state = State::Blocked;
+        self.state = AcquireState::Blocked;
         self.error = error;
     }
 
     fn fail(&mut self, error: Error) {
         self.state = if is_transient(&error) {
-            State::Blocked
+            AcquireState::Blocked
         } else {
-            State::Failed
+            AcquireState::Failed
         };
         self.error = self.with_outcome(error);
     }

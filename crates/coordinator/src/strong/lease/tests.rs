@@ -4,6 +4,7 @@ use super::queue::{Obstacle, Queue, WAITERS_MAX};
 use super::release::{self, Release};
 use super::renew::{self, Renewal};
 use super::*;
+use std::assert_matches;
 
 fn version(number: u64) -> Ballot {
     Ballot {
@@ -133,7 +134,7 @@ fn a_waiter_announces_itself_again_only_when_overtaken() {
         (500, "b-2", Step::Write),
     ] {
         waiter.handle_read(Ok(Holder::Another(value.into())), now_ms);
-        assert!(matches!(waiter.step(Open, now_ms), Step::Wait(1..=POLL_MS)));
+        assert_matches!(waiter.step(Open, now_ms), Step::Wait(1..=POLL_MS));
         assert_eq!(waiter.step(Open, now_ms), step);
     }
     waiter.handle_write(Err(busy()), 1_000);
@@ -182,7 +183,7 @@ fn a_renewal_adopts_its_unconfirmed_write_only_within_the_lease() {
     ] {
         let (mut renewal, _) = Renewal::start(claim::Claim::default(), lease(1), 0);
         let step = renewal.handle_write(Err(outage(Outcome::Unknown)), 400);
-        assert!(matches!(step, renew::Step::Wait(1..=POLL_MS)));
+        assert_matches!(step, renew::Step::Wait(1..=POLL_MS));
         assert_eq!(renewal.handle_timer(), renew::Step::Write(version(1)));
         assert_eq!(renewal.handle_write(Err(busy()), 500), renew::Step::Read);
         let step = renewal.handle_read(Ok(found), now_ms);
@@ -207,7 +208,7 @@ fn a_write_of_unknown_outcome_is_adopted_or_needs_a_release() {
 fn an_expired_grant_is_not_returned() {
     let mut waiter = acquisition();
     waiter.handle_write(Ok(lease(1)), 1_000);
-    assert!(matches!(waiter.step(Open, 1_000), Step::Done(Err(_))));
+    assert_matches!(waiter.step(Open, 1_000), Step::Done(Err(_)));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use annulet_protocol::ids::Incarnation;
 use annulet_protocol::record::Expiry;
 use annulet_protocol::siblings::{Actor, Siblings, Write};
 use annulet_protocol::timestamp::Stamp;
+use std::assert_matches;
 
 /// A write, its expiry, a renewal that raced it, an eviction and another write.
 fn lww_history() -> Vec<State> {
@@ -94,11 +95,8 @@ fn a_purged_key_is_absent_and_a_replaced_bucket_ends_the_watch() {
     let mut read = |state, bucket| progress.handle_state(&state, bucket, "b");
     assert_eq!(read(lww(2, None, 0), 1), Some(Yield::State));
     assert_eq!(read(State::default(), 1), Some(Yield::State));
-    assert!(matches!(
-        read(lww(1, None, 0), 1),
-        Some(Yield::Unavailable(_))
-    ));
-    assert!(matches!(read(lww(3, None, 0), 2), Some(Yield::End(_))));
+    assert_matches!(read(lww(1, None, 0), 1), Some(Yield::Unavailable(_)));
+    assert_matches!(read(lww(3, None, 0), 2), Some(Yield::End(_)));
 }
 
 #[test]

@@ -245,8 +245,7 @@ impl<S: Store> Packer<'_, S> {
         let (hash, number, name) = parse_storage_key(key).ok_or(Verdict::Needless)?;
         let bucket = view.bucket(number).ok_or(Verdict::Needless)?;
         let target = self.target(hint, bucket, hash)?;
-        let found = self.store.read(Family::Records, std::slice::from_ref(key));
-        let entry = self.present(found.into_iter().next().unwrap_or(Ok(None)))?;
+        let entry = self.present(self.store.get(Family::Records, key))?;
         let separate = page::separate_bytes(bucket.mode, &entry).map_err(|_| Verdict::Dropped)?;
         hint.record_bytes = key.len() + entry.len() + separate as usize;
         let is_oversized = is_oversized(hint.record_bytes, self.turn.window);
@@ -256,7 +255,7 @@ impl<S: Store> Packer<'_, S> {
         let whole = page::complete(self.store, view, key.clone(), entry, None);
         let record = StreamedEntry::read(bucket.mode, &self.present(whole)?);
         let record = record.map_err(|_| Verdict::Dropped)?;
-        let mut operation = record.brings(number, key.slice_ref(name), Source::Handoff);
+        let mut operation = record.operation(number, key.slice_ref(name), Source::Handoff);
         operation.set_forward(matches!(self.turn.destination, Destination::Region(_)));
         let request = self.request_for(hint, target, is_oversized);
         let operations = &mut self.batch.requests[request].operations;

@@ -170,9 +170,7 @@ pub fn backlog(store: &impl Store, incarnation: Incarnation) -> Result<Vec<Queue
 }
 
 fn record_bytes(store: &impl Store, key: &Bytes) -> Option<u64> {
-    let entry = store
-        .read(Family::Records, std::slice::from_ref(key))
-        .pop()?;
+    let entry = store.get(Family::Records, key);
     let value_bytes = Digest::of(key, &entry.ok()??).ok()?.value_bytes;
     Some((key.len() + HEADER_BYTES) as u64 + value_bytes.unwrap_or(0))
 }

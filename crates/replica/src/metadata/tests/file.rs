@@ -3,6 +3,7 @@
 use super::*;
 use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::siblings::merges::Merge;
+use std::assert_matches;
 
 #[test]
 fn cluster_file_replaces_the_view_only_before_the_first_vote() {
@@ -39,7 +40,7 @@ fn cluster_file_replaces_the_view_only_before_the_first_vote() {
         view(3, |plan| plan.cluster = ClusterId([8; 16])),
     ] {
         let refused = open(&server.store, NodeId(1), Some(other));
-        assert!(matches!(refused, Err(OpenError::Changed(_))), "{refused:?}");
+        assert_matches!(refused, Err(OpenError::Changed(_)));
     }
 }
 
@@ -61,7 +62,7 @@ fn cluster_file_cannot_change_placement_once_data_is_stored() {
     server.store.write(vec![record]).unwrap();
     for other in &others {
         let refused = opened(other);
-        assert!(matches!(refused, Err(OpenError::Changed(_))), "{refused:?}");
+        assert_matches!(refused, Err(OpenError::Changed(_)));
     }
     let more = view(3, |plan| {
         plan.epoch = 2;
@@ -74,7 +75,7 @@ fn cluster_file_cannot_change_placement_once_data_is_stored() {
         plan.buckets[0].replicas = 1;
     });
     let refused = opened(&fewer);
-    assert!(matches!(refused, Err(OpenError::Changed(_))), "{refused:?}");
+    assert_matches!(refused, Err(OpenError::Changed(_)));
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Tests of forced reconfiguration: fencing, which log continues, and which nodes must exit.
 
 use super::*;
-use annulet_protocol::metadata::recovery::{Seal, Stands};
+use annulet_protocol::metadata::recovery::{LogPosition, Seal};
 use annulet_ring::metadata::recovery::{Effect as Doing, Outcome as Ended, Recovery, Report};
+use std::assert_matches;
 use std::collections::VecDeque;
 
 const ID: ChangeId = ChangeId([0xee; 16]);
@@ -59,9 +60,9 @@ pub(super) fn recover(
                 }
                 let answer = servers[to].ask(asked).answer;
                 let relation = match &answer {
-                    MetadataAnswer::Stands(stands) => {
+                    MetadataAnswer::LogPosition(log_position) => {
                         let own = &servers[at];
-                        own.log.relation(&own.store, stands.newest).unwrap()
+                        own.log.relation(&own.store, log_position.newest).unwrap()
                     }
                     _ => Relation::Same,
                 };
@@ -131,7 +132,7 @@ fn fenced_node_refuses_votes_and_epochs_and_reports_its_state() {
     let record = create(&file, "a");
     let server = &mut servers[0];
     accept(server, 4, &record);
-    let stands = Stands {
+    let log_position = LogPosition {
         newest: file.point(),
         sealed: 2,
         known: true,
@@ -140,8 +141,8 @@ fn fenced_node_refuses_votes_and_epochs_and_reports_its_state() {
         accepted: Some(record.clone()),
         recovering: false,
     };
-    let stands = MetadataAnswer::Stands(Box::new(stands));
-    assert_eq!(seal(server, 2), stands);
+    let log_position = MetadataAnswer::LogPosition(Box::new(log_position));
+    assert_eq!(seal(server, 2), log_position);
     server.reopen();
     assert_eq!(
         server.log.unfinished(),
@@ -165,11 +166,15 @@ fn fenced_node_refuses_votes_and_epochs_and_reports_its_state() {
         );
         assert_eq!(seal(server, 1), MetadataAnswer::SealedAbove(2));
         assert_eq!(seal(server, 2), MetadataAnswer::SealedAbove(2));
-        assert_eq!(seal(server, 0), stands, "a query must not change the fence");
+        assert_eq!(
+            seal(server, 0),
+            log_position,
+            "a query must not change the fence"
+        );
         server.reopen();
     }
-    assert!(matches!(seal(server, u64::MAX), MetadataAnswer::Refused(_)));
-    assert!(matches!(seal(server, 3), MetadataAnswer::Stands(_)));
+    assert_matches!(seal(server, u64::MAX), MetadataAnswer::Refused(_));
+    assert_matches!(seal(server, 3), MetadataAnswer::LogPosition(_));
 }
 
 #[test]

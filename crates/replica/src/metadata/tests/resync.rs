@@ -4,6 +4,7 @@ use super::recovery::{accept, recover, replicate, seal, servers, take};
 use super::*;
 use crate::metadata::resync::{Report, mark};
 use annulet_ring::metadata::recovery::Outcome as Ended;
+use std::assert_matches;
 
 /// Restarts a node as after a torn tail, without losing any further data.
 fn tear(server: &mut Server) {
@@ -145,10 +146,10 @@ fn forced_reconfiguration_unblocks_recovery_when_too_few_voters_survive() {
         let mut servers = servers(3);
         tear(&mut servers[0]);
         let needless = recover(&mut servers, 0, &[0, 1, 2], None, true).outcome;
-        assert!(matches!(needless, Ended::Refused(_)), "{needless:?}");
+        assert_matches!(needless, Ended::Refused(_));
         assert!(!resync(&mut servers, 0, there));
         let begun = recover(&mut servers, 0, there, None, true).outcome;
-        assert!(matches!(begun, Ended::Begun(..)), "{begun:?}");
+        assert_matches!(begun, Ended::Begun(..));
         replicate(&mut servers, 0, there);
         assert!(resync(&mut servers, 0, there));
         assert_eq!(servers[0].log.view().tip.generation, 1);

@@ -34,26 +34,28 @@ impl RangeClearer {
         view: &View,
         unready: &[OwnershipChange],
     ) -> Result<Vec<Task>, StoreError> {
-        let ready = |holding: &OwnershipChange, empty| Task::Ready {
-            holding: *holding,
-            note: holding.gained_note(),
+        let ready = |range_change: &OwnershipChange, empty| Task::Ready {
+            range_change: *range_change,
+            note: range_change.gained_note(),
             empty,
         };
-        let wholes = unready.iter().filter(|holding| holding.is_whole());
+        let wholes = unready
+            .iter()
+            .filter(|range_change| range_change.is_whole());
         let mut wholes: Vec<_> = wholes.collect();
         if !wholes.is_empty() {
             self.at = None;
             // Widest first, because it waits for no other: see `OwnershipChange::waits_for`.
-            wholes.sort_by_key(|holding| Reverse(holding.until.0 - holding.from.0));
+            wholes.sort_by_key(|range_change| Reverse(range_change.until.0 - range_change.from.0));
             let wholes = wholes.into_iter().take(STEP);
-            let ready = |holding| ready(holding, is_empty(store, holding));
+            let ready = |range_change| ready(range_change, is_empty(store, range_change));
             return Ok(wholes.map(ready).collect());
         }
-        let Some(holding) = unready.first().copied() else {
+        let Some(range_change) = unready.first().copied() else {
             return Ok(Vec::new());
         };
         let after = match self.at.take() {
-            Some((of, after)) if of == holding => after,
+            Some((of, after)) if of == range_change => after,
             _ => Bytes::new(),
         };
         // Unreadable data stays in place and is refused as corrupt. It cannot resurrect a purged
@@ -61,17 +63,17 @@ impl RangeClearer {
         // discarded its old records.
         let Part {
             entries, reached, ..
-        } = unreadable::read_on(store, holding, &after, STEP, STEP_BYTES)?;
+        } = unreadable::read_on(store, range_change, &after, STEP, STEP_BYTES)?;
         let covered = |key: &Bytes| {
             let (hash, number, _) = parse_storage_key(key)?;
-            Some(holding.covers(view.bucket(number)?, hash))
+            Some(range_change.covers(view.bucket(number)?, hash))
         };
         let keys = entries.into_iter().map(|(key, _)| key);
         let keys = keys.filter(|key| covered(key) == Some(true));
         let mut tasks: Vec<_> = keys.map(|key| Task::Vacate { key, digest: None }).collect();
-        self.at = reached.map(|reached| (holding, reached));
+        self.at = reached.map(|reached| (range_change, reached));
         if self.at.is_none() {
-            tasks.push(ready(&holding, false));
+            tasks.push(ready(&range_change, false));
         }
         Ok(tasks)
     }
@@ -83,8 +85,8 @@ impl RangeClearer {
 ///
 /// A range that was drained key by key is still deleted. Otherwise every streamed page would scan
 /// past the storage engine's tombstones.
-fn is_empty(store: &impl Store, holding: &OwnershipChange) -> bool {
-    let span = holding.span(1, 1);
+fn is_empty(store: &impl Store, range_change: &OwnershipChange) -> bool {
+    let span = range_change.span(1, 1);
     let is_empty = |family| store.is_surely_empty(family, &span);
     is_empty(Family::Records) && is_empty(Family::Values)
 }

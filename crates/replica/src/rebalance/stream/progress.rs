@@ -7,7 +7,7 @@
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
-use super::Job;
+use super::Stream;
 use crate::rules::Task;
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Family, Span, Store, StoreError, bucket_of};
@@ -17,16 +17,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 const TAG: [u8; 2] = *b"Ac";
 
-pub(super) fn key(job: &Job) -> Bytes {
+pub(super) fn key(job: &Stream) -> Bytes {
     let mut key = BytesMut::with_capacity(34);
     key.put_slice(&TAG);
-    for number in [job.from.0, job.until.0, job.since, job.source.0] {
+    for number in [job.from.0, job.until.0, job.lists_epoch, job.source.0] {
         key.put_u64(number);
     }
     key.freeze()
 }
 
-pub(super) fn deletion(job: &Job) -> Task {
+pub(super) fn deletion(job: &Stream) -> Task {
     Task::Note {
         key: key(job),
         value: None,
@@ -35,26 +35,27 @@ pub(super) fn deletion(job: &Job) -> Task {
     }
 }
 
-fn read_key(key: &[u8]) -> Option<Job> {
+fn read_key(key: &[u8]) -> Option<Stream> {
     let numbers = key.strip_prefix(&TAG)?;
     let (chunks, []) = numbers.as_chunks::<8>() else {
         return None;
     };
-    let [from, until, since, source] = *chunks else {
+    let [from, until, lists_epoch, source] = *chunks else {
         return None;
     };
-    let [from, until, since, source] = [from, until, since, source].map(u64::from_be_bytes);
-    Some(Job {
+    let [from, until, lists_epoch, source] =
+        [from, until, lists_epoch, source].map(u64::from_be_bytes);
+    Some(Stream {
         from: KeyHash(from),
         until: KeyHash(until),
-        since,
+        lists_epoch,
         source: NodeId(source),
     })
 }
 
-pub(super) fn encode(after: &[u8], over: bool) -> Bytes {
+pub(super) fn encode(after: &[u8], is_done: bool) -> Bytes {
     let mut value = BytesMut::with_capacity(1 + after.len() + 4);
-    value.put_u8(u8::from(over));
+    value.put_u8(u8::from(is_done));
     value.put_slice(after);
     seal(value)
 }
@@ -62,19 +63,19 @@ pub(super) fn encode(after: &[u8], over: bool) -> Bytes {
 pub(super) fn decode(mut value: Bytes) -> Result<(Bytes, bool), StoreError> {
     let corrupt = || StoreError::Corrupt("invalid streaming progress entry".into());
     unseal(&mut value).map_err(|_| corrupt())?;
-    let (over, _) = value.split_first().ok_or_else(corrupt)?;
-    let over = *over != 0;
-    Ok((value.slice(1..), over))
+    let (is_done, _) = value.split_first().ok_or_else(corrupt)?;
+    let is_done = *is_done != 0;
+    Ok((value.slice(1..), is_done))
 }
 
 /// Loads the progress of all streams. A stream whose entry is corrupt restarts from the beginning.
-pub(super) fn load(store: &impl Store) -> Result<Vec<(Job, Bytes, bool)>, StoreError> {
+pub(super) fn load(store: &impl Store) -> Result<Vec<(Stream, Bytes, bool)>, StoreError> {
     let span = Span::prefix(&TAG, usize::MAX, usize::MAX);
     let notes = store.range(Family::Notes, &span)?.entries;
     let read = notes.into_iter().filter_map(|(key, value)| {
         let job = read_key(&key)?;
-        let (after, over) = decode(value).unwrap_or_default();
-        Some((job, after, over))
+        let (after, is_done) = decode(value).unwrap_or_default();
+        Some((job, after, is_done))
     });
     Ok(read.collect())
 }

@@ -1,6 +1,6 @@
 //! Decides which stream gets the next page request.
 
-use super::{Job, PageRequest, Progress, Streamer};
+use super::{PageRequest, Progress, Stream, Streamer};
 use crate::rebalance::ownership::OwnershipChange;
 use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
@@ -18,7 +18,7 @@ impl Streamer {
         self.throttles(&request.job())
     }
 
-    fn throttles(&self, job: &Job) -> bool {
+    fn throttles(&self, job: &Stream) -> bool {
         !self.remote.contains(job.source)
     }
 
@@ -46,7 +46,7 @@ impl Streamer {
     /// Failing sources come last too, except for a periodic retry of corrupt pages. Corruption may
     /// be repaired long before the other streams finish, and it is reported until a read succeeds.
     /// The retry is cheap, because a source that is still corrupt refuses at once.
-    pub(super) fn due(&self, unready: &[OwnershipChange], now_ms: u64) -> Option<Job> {
+    pub(super) fn due(&self, unready: &[OwnershipChange], now_ms: u64) -> Option<Stream> {
         let (mut busy, mut asked) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
         for (job, _) in self.jobs.iter().filter(|(_, progress)| progress.busy) {
             busy.insert((job.from, job.until));
@@ -60,9 +60,9 @@ impl Streamer {
             let is_free = || self.is_free(source, &asked);
             *free.entry(source).or_insert_with(is_free)
         };
-        let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
+        let is_ready = |job: &Stream| !unready.iter().any(|h| h.meets(job.from, job.until));
         let due = self.jobs.iter().filter(|(job, progress)| {
-            let idle = !progress.over && !busy.contains(&(job.from, job.until));
+            let idle = !progress.is_done && !busy.contains(&(job.from, job.until));
             let idle = idle
                 && !(self.is_resting && self.throttles(job))
                 && is_free(job.source)
@@ -71,7 +71,7 @@ impl Streamer {
                 && self.is_needed(job);
             idle && progress.is_due(now_ms, self.pause_ms) && is_ready(job)
         });
-        let turn = |(job, progress): &(&Job, &Progress)| {
+        let turn = |(job, progress): &(&Stream, &Progress)| {
             let bytes = [job.from.0.to_be_bytes(), job.source.0.to_be_bytes()].concat();
             (
                 !progress.may_be_repaired(now_ms),
@@ -84,7 +84,7 @@ impl Streamer {
                 self.remote.contains(job.source),
                 progress.after.is_empty(),
                 // A partition is finished before the next begins, so that its move can close.
-                (job.since, job.from),
+                (job.lists_epoch, job.from),
                 xxh3_64(&bytes),
             )
         };
@@ -92,7 +92,7 @@ impl Streamer {
     }
 
     /// Whether a source is in this region, or a majority that it belongs to is still incomplete.
-    fn is_needed(&self, job: &Job) -> bool {
+    fn is_needed(&self, job: &Stream) -> bool {
         let sets = self.majorities.get(&job.from);
         let Some(sets) = sets.filter(|_| self.remote.contains(job.source)) else {
             return true;
@@ -100,8 +100,8 @@ impl Streamer {
         let is_read = |source: &&NodeId| {
             let source = **source;
             self.jobs
-                .get(&Job { source, ..*job })
-                .is_some_and(|p| p.over)
+                .get(&Stream { source, ..*job })
+                .is_some_and(|p| p.is_done)
         };
         let is_open = |set: &Nodes| set.iter().filter(is_read).count() < majority(set.len());
         sets.iter()
@@ -110,9 +110,9 @@ impl Streamer {
 
     /// Whether a source in another region should wait, because one in this region is streaming the
     /// same range or is about to. A local source that fails does not block it.
-    fn waits_for_local_source(&self, job: &Job) -> bool {
-        let is_near = |job: &Job| !self.remote.contains(job.source);
-        let of = |source| Job {
+    fn waits_for_local_source(&self, job: &Stream) -> bool {
+        let is_near = |job: &Stream| !self.remote.contains(job.source);
+        let of = |source| Stream {
             source: NodeId(source),
             ..*job
         };
@@ -120,9 +120,9 @@ impl Streamer {
         // In a local move, a source that is merely busy does not send values across regions.
         let is_local = self.majorities.contains_key(&job.from);
         let is_advancing =
-            |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
+            |p: &Progress| p.is_advancing() || is_local && !p.is_done && p.failures == 0;
         // A source that is gone waits for this one instead.
-        let is_awaited = |other: &Job| is_near(other) && !self.is_gone(other.source);
+        let is_awaited = |other: &Stream| is_near(other) && !self.is_gone(other.source);
         !is_near(job) && same_range.any(|(other, p)| is_awaited(other) && is_advancing(p))
     }
 
@@ -145,13 +145,13 @@ impl Streamer {
     }
 
     /// Whether a source that is gone should wait, so that its timeout does not delay the others.
-    fn waits_for_live_source(&self, job: &Job) -> bool {
-        let of = |source| Job {
+    fn waits_for_live_source(&self, job: &Stream) -> bool {
+        let of = |source| Stream {
             source: NodeId(source),
             ..*job
         };
-        let is_live = |(other, progress): (&Job, &Progress)| {
-            !self.is_gone(other.source) && !progress.over && progress.failures == 0
+        let is_live = |(other, progress): (&Stream, &Progress)| {
+            !self.is_gone(other.source) && !progress.is_done && progress.failures == 0
         };
         self.is_gone(job.source) && self.jobs.range(of(0)..=of(u64::MAX)).any(is_live)
     }

@@ -27,6 +27,7 @@ use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::Prepare;
 use annulet_protocol::timestamp::Stamp;
 use annulet_protocol::view::MemberState;
+use std::assert_matches;
 
 const NOW_MS: u64 = 1_000_000;
 const LWW: u32 = 1;
@@ -122,7 +123,7 @@ impl Cluster {
             forward: false,
         };
         let answers = self.decide(server, &[Mutation::Write(write)]);
-        assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
+        assert_matches!(answers[..], [Answer::Written(_)]);
     }
 
     fn prepare(&self, server: usize, key: &str, number: u64) -> Answer {
@@ -218,10 +219,7 @@ fn new_replica_receives_the_records_and_promises_of_a_majority() {
     cluster.put(2, LWW, "c", Some(&long));
     cluster.put(2, NARROW, "d", Some("not its own"));
     let promised = Stamp::at(NOW_MS).0 + 5;
-    assert!(matches!(
-        cluster.prepare(2, "s", promised),
-        Answer::Promise(_)
-    ));
+    assert_matches!(cluster.prepare(2, "s", promised), Answer::Promise(_));
     cluster.open(&[0, 1, 3]);
     let mut copier = Streamer::default();
     assert!(!cluster.done(&copier, 4));
@@ -239,7 +237,7 @@ fn new_replica_receives_the_records_and_promises_of_a_majority() {
         "node 4 is not a replica of the bucket with two replicas"
     );
     let lower = cluster.prepare(4, "s", promised - 1);
-    assert!(matches!(lower, Answer::Preempted(_)), "{lower:?}");
+    assert_matches!(lower, Answer::Preempted(_));
 }
 
 #[test]
@@ -255,7 +253,7 @@ fn remaining_replica_receives_entries_only_if_it_differs() {
     cluster.put(3, LWW, "d", Some("v"));
     let mut again = Streamer::default();
     assert!(cluster.copy(&mut again, 1) > 0);
-    assert!(matches!(cluster.found(1, LWW, "d"), Answer::Found(_)));
+    assert_matches!(cluster.found(1, LWW, "d"), Answer::Found(_));
 }
 
 #[test]
@@ -321,7 +319,7 @@ fn streaming_needs_a_majority_in_every_region_unless_the_move_is_local() {
         copier.follow(view, NodeId(own));
         for (job, progress) in &mut copier.jobs {
             if reported.contains(&job.source.0) {
-                progress.over = true;
+                progress.is_done = true;
             } else {
                 progress.failures = 1;
             }
@@ -367,7 +365,7 @@ fn accepted_loss_unblocks_streaming_but_survivors_are_still_required() {
         let set = |copier: &mut Streamer, replica: u64, over: bool| {
             let mut jobs = copier.jobs.iter_mut();
             let known = jobs.find(|(job, _)| job.source == NodeId(replica));
-            known.unwrap().1.over = over;
+            known.unwrap().1.is_done = over;
         };
         for other in others_do {
             set(&mut copier, *other, false);
@@ -412,7 +410,7 @@ fn move_proceeds_without_a_corrupt_acceptor_if_the_rest_are_a_quorum() {
         let left = cluster.servers[0].1.entries(Family::Records).remove(0).1;
         assert_eq!(left, entry, "the corrupt promise was overwritten");
         let answer = cluster.prepare(1, "s", promised + 1);
-        assert!(matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt));
+        assert_matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Corrupt);
     }
 }
 
@@ -584,7 +582,7 @@ fn gained_range_is_cleared_before_it_serves_reads_or_streams() {
     let gained = RangeOwnership::between(&before, &cluster.view, NodeId(4));
     cluster.unready = gained.unready;
     let found = cluster.found(4, LWW, "of old");
-    assert!(matches!(found, Answer::Refused(refusal) if refusal.kind == RefusalKind::Behind));
+    assert_matches!(found, Answer::Refused(refusal) if refusal.kind == RefusalKind::Behind);
     let mut copier = Streamer::default();
     assert_eq!(cluster.copy(&mut copier, 4), 0, "not cleared yet");
     let store = &cluster.servers[3].1;
@@ -592,7 +590,7 @@ fn gained_range_is_cleared_before_it_serves_reads_or_streams() {
     let mutations: Vec<_> = tasks.unwrap().into_iter().map(Mutation::Task).collect();
     cluster.decide(4, &mutations);
     cluster.unready.clear();
-    assert!(matches!(cluster.found(4, LWW, "of old"), Answer::Absent(_)));
+    assert_matches!(cluster.found(4, LWW, "of old"), Answer::Absent(_));
     assert_eq!(cluster.copy(&mut copier, 4), 1);
 }
 

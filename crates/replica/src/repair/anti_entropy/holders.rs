@@ -47,7 +47,7 @@ pub(super) struct Holders {
 #[derive(Debug)]
 struct Clearance {
     /// The epoch that set the preference lists under which they were asked.
-    since: u64,
+    lists_epoch: u64,
     /// The range must stay open from this timestamp on.
     obstacle: Option<(Stamp, Cause, NodeId)>,
     /// The earliest time at which a holder answered, by its own clock.
@@ -161,27 +161,27 @@ impl Holders {
             return closed;
         }
         let clearance = self.clearances.get(&range);
-        let delay = match clearance.filter(|clearance| clearance.since == compared.replicas.epoch) {
-            Some(clearance) => {
-                let mut states = compared.peers.iter().filter_map(|(_, report)| report.state);
-                let allowed = if states.any(|state| state.closed >= closed) {
-                    clearance.allow(closed, closed).map_err(Some)
-                } else {
-                    let due = local.totals(range).map_or(closed, |totals| totals.due);
-                    clearance.begin(due.min(closed), closed, grace_ms)
-                };
-                match allowed {
-                    Ok(allowed) => return allowed.max(own),
-                    Err(why) => {
-                        why.map(|(cause, node)| PurgeDelay::new(range.bucket, cause, Some(node)))
+        let delay =
+            match clearance.filter(|clearance| clearance.lists_epoch == compared.replicas.epoch) {
+                Some(clearance) => {
+                    let mut states = compared.peers.iter().filter_map(|(_, report)| report.state);
+                    let allowed = if states.any(|state| state.closed >= closed) {
+                        clearance.allow(closed, closed).map_err(Some)
+                    } else {
+                        let due = local.totals(range).map_or(closed, |totals| totals.due);
+                        clearance.begin(due.min(closed), closed, grace_ms)
+                    };
+                    match allowed {
+                        Ok(allowed) => return allowed.max(own),
+                        Err(why) => why
+                            .map(|(cause, node)| PurgeDelay::new(range.bucket, cause, Some(node))),
                     }
                 }
-            }
-            None => {
-                findings.start_early |= !self.waiting.contains_key(&range);
-                self.waiting.get(&range).copied().flatten()
-            }
-        };
+                None => {
+                    findings.start_early |= !self.waiting.contains_key(&range);
+                    self.waiting.get(&range).copied().flatten()
+                }
+            };
         findings.delays.extend(delay);
         findings.waiting.insert(range, delay);
         own
@@ -196,7 +196,7 @@ impl Holders {
             self.asked.entry(node).or_default().push(range);
         }
         let clearance = Clearance {
-            since: view.table.lists_epoch(range.partition),
+            lists_epoch: view.table.lists_epoch(range.partition),
             obstacle: None,
             answered: (u64::MAX, own),
         };

@@ -91,7 +91,7 @@ impl Policy<'_> {
             findings.start_early |= compared.postponed || marks != own;
             changes.extend((marks != own).then_some(MarkChange {
                 range: compared.range,
-                since: compared.replicas.epoch,
+                lists_epoch: compared.replicas.epoch,
                 discard: None,
                 marks,
             }));
@@ -289,7 +289,9 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared, findings: &mut Findin
     }
     let is_gone = |other: &NodeId| {
         compared.range_state.loss == Some(Loss::Async)
-            && view.member(*other).is_some_and(|one| one.state.is_to_go())
+            && view
+                .member(*other)
+                .is_some_and(|one| one.state.is_departing())
             && findings.silent.contains(other)
     };
     let peers = compared.peers.iter().map(|(peer, _)| *peer);

@@ -322,7 +322,7 @@ impl Pass {
             };
             let change = |discard| MarkChange {
                 range: compared.range,
-                since: compared.replicas.epoch,
+                lists_epoch: compared.replicas.epoch,
                 discard,
                 marks: compared.range_state.marks,
             };
@@ -424,7 +424,7 @@ impl Pass {
                 let compared = &self.ranges[index];
                 let source = compared.peers.get(compared.at).and_then(|(_, it)| it.state);
                 let task = Task::Repaired {
-                    since: compared.replicas.epoch,
+                    lists_epoch: compared.replicas.epoch,
                     merged: source.unwrap_or_default().merged,
                     entry,
                 };

@@ -146,8 +146,8 @@ impl Pull {
     pub(super) fn next_wanted(&mut self, store: &impl Store) -> Option<Wanted> {
         let restores = self.restores_at_ms.is_some();
         let is_missing = |Wanted { key, fingerprint }: &Wanted| {
-            let own = store.read(Family::Records, std::slice::from_ref(key)).pop();
-            let own = own.and_then(|entry| Digest::of(key, &entry.ok()??).ok());
+            let own = store.get(Family::Records, key).ok().flatten();
+            let own = own.and_then(|entry| Digest::of(key, &entry).ok());
             restores || own.is_none_or(|own| own.fingerprint != *fingerprint)
         };
         std::iter::from_fn(|| self.wanted.pop_front()).find(is_missing)

@@ -10,7 +10,7 @@
 //! stores the pieces of a deep range one by one, so its steps stay short.
 
 use super::depth::depth_max;
-use super::layout::{self, Entry, StoredPiece};
+use super::layout::{self, StoredEntry, StoredPiece};
 use super::leaves::Leaves;
 use super::summary::{Delta, Piece, Summary};
 use super::{Fingerprints, Inner};
@@ -215,10 +215,10 @@ impl Loader {
         }
     }
 
-    fn add(&mut self, entry: Entry, bytes: usize) -> Option<()> {
+    fn add(&mut self, entry: StoredEntry, bytes: usize) -> Option<()> {
         let inner = &mut self.inner;
         match entry {
-            Entry::Summary {
+            StoredEntry::Summary {
                 partitions,
                 range,
                 sequence,
@@ -234,9 +234,11 @@ impl Loader {
                 self.sequences.insert(range, (sequence, Vec::new()));
                 inner.ranges.insert(range, summary);
             }
-            Entry::Piece(_) | Entry::Journal(..) if self.sequences.is_empty() => return None,
-            Entry::Piece(piece) => self.add_piece(piece)?,
-            Entry::Journal(sequence, deltas) => {
+            StoredEntry::Piece(_) | StoredEntry::Journal(..) if self.sequences.is_empty() => {
+                return None;
+            }
+            StoredEntry::Piece(piece) => self.add_piece(piece)?,
+            StoredEntry::Journal(sequence, deltas) => {
                 inner.journal.next = inner.journal.next.max(sequence.checked_add(1)?);
                 inner.journal.bytes += ENTRY_BYTES + bytes;
                 for delta in deltas {

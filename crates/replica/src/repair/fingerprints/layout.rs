@@ -41,7 +41,7 @@ const DELTA_BYTES_MAX: usize = 33;
 const _: () = assert!(PARTITIONS_MAX as u64 * LEAVES as u64 <= 1 << 32);
 
 /// A decoded entry. In key order, summaries come first, then pieces, and then the journal.
-pub(super) enum Entry {
+pub(super) enum StoredEntry {
     Summary {
         partitions: u32,
         range: RangeId,
@@ -142,20 +142,20 @@ pub(super) fn encode_deltas<'a>(deltas: impl ExactSizeIterator<Item = &'a Delta>
 }
 
 /// `None`: the entry is corrupt, or has an unknown format.
-pub(super) fn decode(key: &[u8], mut value: Bytes) -> Option<Entry> {
+pub(super) fn decode(key: &[u8], mut value: Bytes) -> Option<StoredEntry> {
     unseal(&mut value).ok()?;
     let mut key = key.strip_prefix(TAG)?;
     let kind = key.try_get_u8().ok()?;
     match (kind, key.len()) {
-        (JOURNAL, 8) => Some(Entry::Journal(key.get_u64(), decode_deltas(&value)?)),
-        (PIECE, 10) => Some(Entry::Piece(StoredPiece {
+        (JOURNAL, 8) => Some(StoredEntry::Journal(key.get_u64(), decode_deltas(&value)?)),
+        (PIECE, 10) => Some(StoredEntry::Piece(StoredPiece {
             range: (key.get_u32(), key.get_u32()).into(),
             index: key.get_u16().into(),
             depth: value.try_get_u8().ok()?,
             sequence: value.try_get_u64().ok()?,
             leaves: decode_leaves(&value)?.0,
         })),
-        (SUMMARY, 8) => Some(Entry::Summary {
+        (SUMMARY, 8) => Some(StoredEntry::Summary {
             partitions: value.try_get_u32().ok().filter(|n| n.is_power_of_two())?,
             range: (key.get_u32(), key.get_u32()).into(),
             sequence: value.try_get_u64().ok()?,

@@ -6,6 +6,7 @@ use crate::hints::replay::Replayer;
 use crate::hints::store::{StoredHint, Tally, Waiting, waiting_for};
 use crate::rebalance::drain;
 use crate::repair::marks::Marks;
+use std::assert_matches;
 
 /// A key of bucket 4 whose replica is node 2.
 fn foreign(rig: &Rig) -> String {
@@ -70,10 +71,7 @@ fn decommissioning_node_without_ranges_refuses_hints() {
         rig.view.table.regions[0].set(partition, &[1 - leaves as u32]);
     }
     let refused = rig.keep(&hint(&key, NOW_MS + 1, text("w")));
-    assert!(
-        matches!(&refused, Answer::Refused(refusal) if refusal.kind == RefusalKind::NotReplica),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Answer::Refused(refusal) if refusal.kind == RefusalKind::NotReplica);
 }
 
 impl Rig {
@@ -314,7 +312,7 @@ fn quarantined_hint_is_listed_and_not_delivered() {
     let tally = rig.tally();
     assert_eq!((tally.quarantined, tally.waiting.len()), (1, 0));
     // The key may have been deleted and purged since, so reads ignore the hint.
-    assert!(matches!(rig.read_hinted(&key), Answer::Absent(_)));
+    assert_matches!(rig.read_hinted(&key), Answer::Absent(_));
     let newer = hint(&key, NOW_MS + 1, text("newer"));
     assert_eq!(rig.keep(&newer), WRITTEN);
     assert_eq!(

@@ -3,6 +3,7 @@
 use super::token_ranges::whole;
 use super::*;
 use crate::storage::{Batch, Slice, Span};
+use std::assert_matches;
 use std::cell::RefCell;
 
 /// Applies the next batch just before each read of a value.
@@ -60,11 +61,8 @@ fn a_record_that_is_removed_during_its_read_is_absent() {
     let families = [Family::Records, Family::Values];
     let [read, scan] =
         race(|key| vec![families.map(|one| Change::Delete(one, key.clone())).into()]);
-    assert!(matches!(read, Answer::Absent(_)), "{read:?}");
-    assert!(
-        matches!(&scan, Answer::Page(page) if page.entries.is_empty()),
-        "{scan:?}"
-    );
+    assert_matches!(read, Answer::Absent(_));
+    assert_matches!(&scan, Answer::Page(page) if page.entries.is_empty());
 }
 
 #[test]

@@ -12,6 +12,7 @@ use annulet_protocol::limits::{GRACE_MS, SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::Operation;
 use annulet_protocol::siblings::message::{AssignDot, Merge};
 use annulet_protocol::siblings::{Actor, Write as Value};
+use std::assert_matches;
 use std::cell::Cell;
 
 const WRITTEN: Answer = Answer::Written(Written::new(None));
@@ -619,10 +620,10 @@ fn puts_beyond_the_batch_read_budget_are_refused_and_can_be_retried() {
             replicas: replicas.clone(),
             ..assign_dot(1, &nothing)
         };
-        assert!(matches!(
+        assert_matches!(
             rig.mutate(Mutation::AssignDot(long)),
             Answer::DotAssigned(_)
-        ));
+        );
         let put = Mutation::AssignDot(AssignDot {
             replicas,
             ..assign_dot(2, &nothing)
@@ -631,7 +632,7 @@ fn puts_beyond_the_batch_read_budget_are_refused_and_can_be_retried() {
         let (answers, _) = rig.mutate_all(EPOCH, &puts);
         let is_refused = |a: &&Answer| kind(a) == Some(RefusalKind::Overloaded);
         assert_eq!(answers.iter().filter(is_refused).count(), 5);
-        assert!(matches!(rig.mutate(put), Answer::DotAssigned(_)));
+        assert_matches!(rig.mutate(put), Answer::DotAssigned(_));
     }
 }
 
@@ -679,7 +680,7 @@ fn records_beyond_the_batch_read_budget_are_not_read() {
             ..assign_dot(1, &nothing)
         };
         let assigned = rig.mutate(Mutation::AssignDot(long));
-        assert!(matches!(assigned, Answer::DotAssigned(_)));
+        assert_matches!(assigned, Answer::DotAssigned(_));
     }
     let compare = Mutation::Compare(Compare {
         bucket: SIBLINGS,

@@ -43,7 +43,7 @@ impl Rig {
         loop {
             let found = sweep.step(&self.store, &self.view, self.now_ms).unwrap();
             tasks.extend(found.tasks.into_iter().map(Mutation::Task));
-            if found.over {
+            if found.ends_pass {
                 break;
             }
         }

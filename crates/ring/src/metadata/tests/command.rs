@@ -4,6 +4,7 @@ use super::*;
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
 use annulet_protocol::metadata::{MemberChange, MemberSettings};
 use annulet_protocol::view::Member;
+use std::assert_matches;
 
 const CHANGE: ChangeId = ChangeId([7; 16]);
 
@@ -37,12 +38,9 @@ fn decommission_removes_a_voter_but_leaves_the_table_unchanged() {
     assert!(!after.tip.keepers.contains(&voter));
     assert_eq!(after.table.regions, view.table.regions);
     let again = propose_member(&after, CHANGE, &leave(voter), &[]);
-    assert!(matches!(again, Err(Rejection::Conflict(_))), "{again:?}");
+    assert_matches!(again, Err(Rejection::Conflict(_)));
     let stranger = propose_member(&view, CHANGE, &leave(NodeId(99)), &[]);
-    assert!(
-        matches!(stranger, Err(Rejection::Conflict(_))),
-        "{stranger:?}"
-    );
+    assert_matches!(stranger, Err(Rejection::Conflict(_)));
 }
 
 #[test]
@@ -80,7 +78,7 @@ fn last_active_node_cannot_be_decommissioned() {
         view = made(&view, &leave(*id));
     }
     let refused = propose_member(&view, CHANGE, &leave(*last), &[]);
-    assert!(matches!(refused, Err(Rejection::Invalid(_))), "{refused:?}");
+    assert_matches!(refused, Err(Rejection::Invalid(_)));
 }
 
 #[test]
@@ -103,7 +101,7 @@ fn member_update_keeps_omitted_settings() {
         ..set
     };
     let refused = propose_member(&view, CHANGE, &MemberCommand::Set(none), &[]);
-    assert!(matches!(refused, Err(Rejection::Invalid(_))), "{refused:?}");
+    assert_matches!(refused, Err(Rejection::Invalid(_)));
 }
 
 #[test]
@@ -178,10 +176,7 @@ fn joining_node_is_activated_only_once_it_holds_the_view() {
         },
     ] {
         let refused = propose_member(&joined, CHANGE, &MemberCommand::Join(twice), &[]);
-        assert!(
-            matches!(refused, Err(Rejection::Conflict(_))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(Rejection::Conflict(_)));
     }
 }
 
@@ -221,10 +216,7 @@ fn accepted_loss_is_permanent_and_refused_for_the_last_node() {
         );
         for again in [&lost, &MemberCommand::Leave(LeaveMember { id })] {
             let refused = propose_member(&after, CHANGE, again, &[]);
-            assert!(
-                matches!(refused, Err(Rejection::Conflict(_))),
-                "{refused:?}"
-            );
+            assert_matches!(refused, Err(Rejection::Conflict(_)));
         }
         let set = SetMember {
             id,
@@ -251,7 +243,7 @@ fn accepted_loss_is_permanent_and_refused_for_the_last_node() {
     let id = alone.members[0].id;
     let lost = MemberCommand::AcceptLoss(LeaveMember { id });
     let refused = propose_member(&alone, CHANGE, &lost, &[]);
-    assert!(matches!(refused, Err(Rejection::Invalid(_))), "{refused:?}");
+    assert_matches!(refused, Err(Rejection::Invalid(_)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use annulet_protocol::ids::ClusterId;
 use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::{ListPlace, MemberChange, MemberGone};
 use annulet_protocol::view::Member;
+use std::assert_matches;
 
 const LIMITS: Limits = Limits {
     total: 16,
@@ -459,7 +460,7 @@ fn unreachable_joining_node_is_retried_like_other_down_nodes() {
     let mut controller = Controller::default();
     look(&mut controller, &view, 0, |_, _| None);
     let (_, first) = Look::begin(&mut controller, Arc::clone(&view), ChangeId::default(), 1);
-    assert!(matches!(first, Effect::Ask(asked, _) if asked.is_empty()));
+    assert_matches!(first, Effect::Ask(asked, _) if asked.is_empty());
     let mut is_active = || {
         let says = |_, question: &MetadataQuestion| Some(answer(&view, question));
         let record = look(&mut controller, &view, 1, says);
@@ -709,7 +710,7 @@ fn the_rest_of_a_long_step_is_dropped_unless_its_last_part_is_the_newest_epoch()
     );
     for view in [view, other] {
         let (_, effect) = Look::begin(&mut controller.clone(), view, change, 0);
-        assert!(matches!(effect, Effect::Ask(..)));
+        assert_matches!(effect, Effect::Ask(..));
     }
 }
 

@@ -8,7 +8,7 @@ fn candidate(number: u64) -> Candidate {
             .collect(),
         value_bytes_max: None,
         feature_level: 2,
-        is_sought: false,
+        is_known_to_a_cluster: false,
         is_permitted: number == 2,
     }
 }
@@ -20,7 +20,7 @@ fn empty(number: u64) -> Answer {
 fn changed(number: u64, change: impl FnOnce(&mut Candidate)) -> Answer {
     let mut candidate = candidate(number);
     change(&mut candidate);
-    Answer::Stands(StartupReport::Empty(candidate))
+    Answer::Report(StartupReport::Empty(candidate))
 }
 
 fn down() -> Answer {
@@ -86,8 +86,11 @@ fn one_peer_that_may_have_data_prevents_founding() {
     let elsewhere = |peer: &mut Candidate| peer.member.address = "other:1".into();
     for (third, expected) in [
         (down(), "`host-3:7400` is unreachable (refused)"),
-        (Answer::Stands(StartupReport::Starting), "is starting"),
-        (changed(3, |peer| peer.is_sought = true), "existing cluster"),
+        (Answer::Report(StartupReport::Starting), "is starting"),
+        (
+            changed(3, |peer| peer.is_known_to_a_cluster = true),
+            "existing cluster",
+        ),
         (changed(3, elsewhere), "advertises `other:1`"),
         (
             changed(3, |peer| drop(peer.peers.pop_first())),

@@ -266,7 +266,7 @@ pub fn a_transfer_outlasts_a_purge(stage: &mut Stage) -> Step {
     let source = &stage.world.servers[b];
     let (key, entry) = source.store.entries(Family::Records).remove(0);
     let pulled = Task::Repaired {
-        since: source.view.table.epoch,
+        lists_epoch: source.view.table.epoch,
         merged: stage.marks(b).merged,
         entry: CopiedEntry {
             key,

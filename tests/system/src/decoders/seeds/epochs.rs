@@ -13,7 +13,8 @@ use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
 use annulet_protocol::metadata::recovery::{
-    ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+    ForcedReconfiguration, LogPosition, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest,
+    Seal,
 };
 use annulet_protocol::metadata::{
     Accept, BucketChange, BucketCommand, BucketGrace, BucketReply, BucketRequest, Copies,
@@ -175,7 +176,10 @@ fn add_answers(seeds: &mut Seeds) {
         ("copied", MetadataAnswer::Copied(copied(0, false))),
         ("handing_over", MetadataAnswer::Copied(copied(7, true))),
         ("refused", MetadataAnswer::Refused("why".into())),
-        ("stands", MetadataAnswer::Stands(Box::new(stands()))),
+        (
+            "stands",
+            MetadataAnswer::LogPosition(Box::new(log_position())),
+        ),
         ("sealed_above", MetadataAnswer::SealedAbove(3)),
     ] {
         let reply = MetadataReply {
@@ -358,8 +362,8 @@ fn add_buckets(seeds: &mut Seeds) {
     seeds.add("bucket_reply", "made", bytes);
 }
 
-fn stands() -> Stands {
-    Stands {
+fn log_position() -> LogPosition {
+    LogPosition {
         newest: epoch_record().point(),
         sealed: 2,
         known: true,

@@ -137,7 +137,7 @@ impl<R: BufRead> Records<R> {
         record.has_stray_quote = false;
         record.has_kept_escape = false;
         record.line = self.parser.lines.line();
-        self.parser.state = State::RecordStart;
+        self.parser.state = ParserState::RecordStart;
         let mut length = 0;
         loop {
             let bytes = self.text.fill_buf();
@@ -173,14 +173,14 @@ struct Parser {
     /// Whether the record's last byte is such a backslash.
     is_escaping: bool,
     lines: LineCounter,
-    state: State,
+    state: ParserState,
     cell: Cell,
     /// The record's bytes up to here belong to earlier fields or are quoted, so none is padding.
     kept: usize,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum State {
+enum ParserState {
     #[default]
     RecordStart,
     FieldStart,
@@ -194,9 +194,12 @@ impl Parser {
     /// Takes one byte, and returns whether it completes the record.
     fn step(&mut self, byte: u8, record: &mut Record) -> bool {
         record.last_line = self.lines.line();
-        self.lines.advance(byte, self.state == State::Quoted);
+        self.lines.advance(byte, self.state == ParserState::Quoted);
         let is_line_end = matches!(byte, b'\n' | b'\r');
-        let is_start = matches!(self.state, State::RecordStart | State::FieldStart);
+        let is_start = matches!(
+            self.state,
+            ParserState::RecordStart | ParserState::FieldStart
+        );
         let is_special = is_line_end || [b'"', b'\\', self.delimiter].contains(&byte);
         let is_escaped = std::mem::take(&mut self.is_escaping);
         record.has_kept_escape |= is_escaped && DUMP_ESCAPES.contains(&byte);
@@ -207,15 +210,15 @@ impl Parser {
         }
         self.is_escaping = self.escapes && byte == b'\\';
         match self.state {
-            State::RecordStart if is_line_end => record.line = self.lines.line(),
-            State::Quoted if byte == b'"' => {
+            ParserState::RecordStart if is_line_end => record.line = self.lines.line(),
+            ParserState::Quoted if byte == b'"' => {
                 self.kept = record.bytes.len();
-                self.state = State::Quote;
+                self.state = ParserState::Quote;
             }
-            State::Quoted => record.bytes.push(byte),
-            State::Quote if byte == b'"' => {
+            ParserState::Quoted => record.bytes.push(byte),
+            ParserState::Quote if byte == b'"' => {
                 record.bytes.push(byte);
-                self.state = State::Quoted;
+                self.state = ParserState::Quoted;
             }
             _ if is_line_end || byte == self.delimiter => {
                 self.end_field(record);
@@ -223,16 +226,16 @@ impl Parser {
             }
             _ if is_start && self.quoting && byte == b'"' => {
                 self.cell.is_quoted = true;
-                self.state = State::Quoted;
+                self.state = ParserState::Quoted;
             }
             _ if is_start && self.remove.before && is_padding(byte) => {
                 self.cell.removed.before = true;
-                self.state = State::FieldStart;
+                self.state = ParserState::FieldStart;
             }
             _ => {
                 record.has_stray_quote |= self.cell.is_quoted && !is_padding(byte);
                 record.bytes.push(byte);
-                self.state = State::Unquoted;
+                self.state = ParserState::Unquoted;
             }
         }
         false
@@ -250,19 +253,19 @@ impl Parser {
         }
         cell.end = record.bytes.len() as u32;
         record.cells.push(cell);
-        self.state = State::FieldStart;
+        self.state = ParserState::FieldStart;
     }
 
     /// Handles the end of the file.
     fn finish(&mut self, record: &mut Record) -> Result<bool, Broken> {
         match self.state {
-            State::RecordStart => Ok(false),
-            State::Quoted => Err(Broken::rest(
+            ParserState::RecordStart => Ok(false),
+            ParserState::Quoted => Err(Broken::rest(
                 record.line,
                 "the file ends inside a quoted field: it is truncated, or a quote is not closed \
                  (--no-quoting reads quotes as text)",
             )),
-            State::FieldStart | State::Unquoted | State::Quote => {
+            ParserState::FieldStart | ParserState::Unquoted | ParserState::Quote => {
                 self.end_field(record);
                 Ok(true)
             }

@@ -4,6 +4,7 @@ use super::*;
 use crate::client::Home;
 use crate::testing::regional_view;
 use annulet_protocol::ids::Incarnation;
+use std::assert_matches;
 
 fn core_in(region: &str, homes: &[&str]) -> Core {
     let view = regional_view(homes);
@@ -63,7 +64,7 @@ fn a_forwarder_is_not_replaced_because_all_replicas_are_busy() {
     others.iter().for_each(|node| rig.answer(*node, WRITTEN));
     rig.pass(100);
     rig.answer(forwarder, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     assert_eq!(forwarders(&rig), [forwarder]);
 }
 
@@ -88,7 +89,7 @@ fn a_replica_that_has_answered_replaces_a_forwarder_that_fails_or_lags() {
         assert_eq!(forwarders(&rig), [forwarder, others[0]]);
         assert!(rig.done.is_none());
         rig.answer(others[0], WRITTEN);
-        assert!(matches!(rig.done, Some(Ok(WriteDone { replicas: 2, .. }))));
+        assert_matches!(rig.done, Some(Ok(WriteDone { replicas: 2, .. })));
         assert_eq!(targets(&rig), [1, 2, 3]);
     }
 }
@@ -99,7 +100,7 @@ fn the_client_sends_directly_if_no_local_replica_answers() {
     (1..=3).for_each(|node| rig.respond(node, 1, Err(not_sent())));
     assert_eq!(targets(&rig), [1, 2, 3, 4, 5, 6]);
     rig.answer(5, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn a_client_elsewhere_keeps_values_and_hints_in_the_home_region() {
         let mut rig = put_by(core_in("north", &["south"]), level);
         rig.answer(4, WRITTEN);
         rig.answer(5, WRITTEN);
-        assert!(matches!(rig.done, Some(Ok(_))));
+        assert_matches!(rig.done, Some(Ok(_)));
         rig.pass(TIMEOUT_MS - 1);
         assert!(rig.core.counts.hints > 0);
         assert!(rig.sent.iter().all(|send| send.node.0 > 3), "{level}");

@@ -3,6 +3,7 @@
 use super::*;
 use crate::Outgoing;
 use crate::attempts::WRITE_OVERDUE_MS;
+use std::assert_matches;
 
 fn wide(level: Level) -> Rig<WriteOperation> {
     put_by(core_of(wide_view()), level)
@@ -38,7 +39,7 @@ fn failed_replica_gets_a_hint_once_the_write_succeeds() {
     );
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     assert_eq!(
         hints(&rig),
         [(4, vec![3], false)],
@@ -177,7 +178,7 @@ fn remaining_fallback_takes_over_the_hints_of_failed_ones() {
     rig.respond(5, 1, Err(too_busy()));
     assert_eq!(hints(&rig).len(), 3, "no other fallback is left");
     rig.answer(6, WRITTEN);
-    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_matches!(rig.done, Some(Ok(_)));
     assert_eq!(
         hints(&rig)[3..],
         [(6, vec![1], true)],

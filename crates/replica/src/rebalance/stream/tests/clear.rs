@@ -7,7 +7,7 @@ use crate::testing::Torn;
 const OWN: usize = 4;
 
 /// An ownership change for one or both partitions of a two-partition ring.
-fn holding(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> OwnershipChange {
+fn range_change(partitions: std::ops::RangeInclusive<u32>, least: u8, most: u8) -> OwnershipChange {
     OwnershipChange {
         from: KeyHash::token_range(*partitions.start(), 2).0,
         until: KeyHash::token_range(*partitions.end(), 2).1,
@@ -47,7 +47,7 @@ fn step(cluster: &mut Cluster, emptier: &mut RangeClearer) {
     store.write(decided.batch).unwrap();
     cluster
         .unready
-        .retain(|holding| !decided.ready.contains(holding));
+        .retain(|range_change| !decided.ready.contains(range_change));
 }
 
 /// The keys in ranges that have yet to be cleared.
@@ -111,12 +111,16 @@ fn empty(order: &[OwnershipChange]) {
 
 #[test]
 fn new_writes_survive_the_clearing_of_other_ranges_in_any_order() {
-    let whole = |partitions, least| holding(partitions, least, u8::MAX);
+    let whole = |partitions, least| range_change(partitions, least, u8::MAX);
     for gained in [
-        &[holding(0..=1, 1, 2), whole(0..=1, 3)][..],
+        &[range_change(0..=1, 1, 2), whole(0..=1, 3)][..],
         &[whole(0..=1, 3), whole(0..=0, 1)],
-        &[whole(0..=1, 3), whole(0..=1, 1), holding(1..=1, 1, 2)],
-        &[holding(0..=1, 1, 2), whole(1..=1, 3), holding(1..=1, 1, 2)],
+        &[whole(0..=1, 3), whole(0..=1, 1), range_change(1..=1, 1, 2)],
+        &[
+            range_change(0..=1, 1, 2),
+            whole(1..=1, 3),
+            range_change(1..=1, 1, 2),
+        ],
     ] {
         permutations(gained).iter().for_each(|order| empty(order));
     }
@@ -126,7 +130,10 @@ fn new_writes_survive_the_clearing_of_other_ranges_in_any_order() {
 fn wholly_gained_ranges_are_cleared_in_one_step() {
     let mut cluster = Cluster::new();
     cluster.view.table.halve();
-    cluster.unready = vec![holding(0..=0, 1, u8::MAX), holding(1..=1, 3, u8::MAX)];
+    cluster.unready = vec![
+        range_change(0..=0, 1, u8::MAX),
+        range_change(1..=1, 3, u8::MAX),
+    ];
     step(&mut cluster, &mut RangeClearer::default());
     assert_eq!(cluster.unready, []);
 }
@@ -135,7 +142,7 @@ fn wholly_gained_ranges_are_cleared_in_one_step() {
 fn range_delete_is_issued_only_for_a_nonempty_range() {
     for left in [None, Some(Family::Records), Some(Family::Values)] {
         let mut cluster = Cluster::new();
-        cluster.unready = vec![holding(0..=1, 1, u8::MAX)];
+        cluster.unready = vec![range_change(0..=1, 1, u8::MAX)];
         let (replica, store) = &cluster.servers[OWN - 1];
         let put = |family| Change::Put(family, Bytes::from_static(&[7; 20]), Bytes::new());
         store.write(left.into_iter().map(put).collect()).unwrap();
@@ -155,7 +162,7 @@ fn range_delete_is_issued_only_for_a_nonempty_range() {
 
 #[test]
 fn ranges_reloaded_in_key_order_are_cleared_correctly() {
-    let gained = [holding(0..=1, 3, u8::MAX), holding(0..=1, 1, 2)];
+    let gained = [range_change(0..=1, 3, u8::MAX), range_change(0..=1, 1, 2)];
     let store = MemoryStore::default();
     let noted = RangeOwnership {
         unready: gained.to_vec(),
@@ -182,7 +189,7 @@ fn unreadable_records_do_not_block_the_clearing_of_others() {
     let mut vacated = 0;
     let mut over = false;
     while !over {
-        let unready = [holding(0..=1, 1, 2)];
+        let unready = [range_change(0..=1, 1, 2)];
         let tasks = emptier.step(&torn, &cluster.view, &unready).unwrap();
         let is_vacated = |task: &&Task| matches!(task, Task::Vacate { .. });
         vacated += tasks.iter().filter(is_vacated).count();
@@ -196,7 +203,7 @@ fn record_that_becomes_unreadable_after_the_scan_is_still_cleared() {
     let mut cluster = Cluster::new();
     cluster.view.table.regions[0].set(0, &[3, 0, 1]);
     cluster.put(OWN, NARROW, "k", Some("of old"));
-    cluster.unready = vec![holding(0..=1, 1, 2)];
+    cluster.unready = vec![range_change(0..=1, 1, 2)];
     let (replica, store) = &cluster.servers[OWN - 1];
     let tasks = RangeClearer::default().step(store, &cluster.view, &cluster.unready);
     let keys = [store.entries(Family::Records).remove(0).0];

@@ -11,6 +11,7 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::register::message::Learn;
 use annulet_protocol::register::{Change as Turned, Condition, NewValue, Register, Turn};
+use std::assert_matches;
 use std::cell::Cell;
 
 const FORMER_REPLICA: NodeId = NodeId(3);
@@ -274,7 +275,7 @@ fn drain_batch_limit_counts_separately_stored_values() {
     assert_eq!(sent, 3 * 11);
     conclude(&cluster, &mut handover, ended, NOW_MS);
     for key in keys.iter().map(String::as_str).chain(["short"]) {
-        assert!(matches!(cluster.found(4, LWW, key), Answer::Found(_)));
+        assert_matches!(cluster.found(4, LWW, key), Answer::Found(_));
     }
     assert!(store.entries(Family::Records).is_empty());
     assert_eq!(
@@ -369,7 +370,7 @@ fn corrupt_record_does_not_block_the_drain_of_others() {
         assert_eq!(ended.corrupt(), std::slice::from_ref(&key), "byte {at}");
         conclude(&cluster, &mut handover, ended, NOW_MS);
         for healthy in ["a", "c"] {
-            assert!(matches!(cluster.found(4, LWW, healthy), Answer::Found(_)));
+            assert_matches!(cluster.found(4, LWW, healthy), Answer::Found(_));
         }
         let left = store.entries(Family::Records).into_iter();
         assert_eq!(left.map(|(key, _)| key).collect::<Vec<_>>(), [key]);
@@ -469,7 +470,7 @@ fn drain_retries_a_transient_read_error_until_it_clears() {
         let round = begin(&cluster, &mut handover, &noted, LATER_MS);
         let ended = carry_out(&cluster, round, None);
         conclude(&cluster, &mut handover, ended, LATER_MS);
-        assert!(matches!(cluster.found(4, LWW, "b"), Answer::Found(_)));
+        assert_matches!(cluster.found(4, LWW, "b"), Answer::Found(_));
         assert_eq!(
             RangeOwnership::load(store).unwrap(),
             RangeOwnership::default()
@@ -497,7 +498,7 @@ fn unreadable_records_do_not_block_the_sweep_of_others() {
     while !over {
         if let Ok(found) = sweep.step(&torn, &cluster.view, NOW_MS) {
             reported += found.corrupt.len();
-            over = found.over;
+            over = found.ends_pass;
         }
     }
     assert_eq!(reported, 30);
@@ -534,7 +535,7 @@ fn blocked_token_range_does_not_delay_the_drain_of_another() {
         conclude(&cluster, &mut handover, ended, now_ms);
     }
     let found = cluster.found(2, NARROW, &keys[1]);
-    assert!(matches!(found, Answer::Found(_)), "{found:?}");
+    assert_matches!(found, Answer::Found(_));
     let hash = cluster.view.hash(NARROW, keys[0].as_bytes());
     let stuck = storage_key(hash, NARROW, keys[0].as_bytes());
     let left = store.entries(Family::Records).into_iter();
@@ -545,10 +546,7 @@ fn blocked_token_range_does_not_delay_the_drain_of_another() {
     let round = begin(&cluster, &mut handover, &noted, LATER_MS);
     let ended = carry_out(&cluster, round, None);
     conclude(&cluster, &mut handover, ended, LATER_MS);
-    assert!(matches!(
-        cluster.found(4, NARROW, &keys[0]),
-        Answer::Found(_)
-    ));
+    assert_matches!(cluster.found(4, NARROW, &keys[0]), Answer::Found(_));
     assert_eq!(
         RangeOwnership::load(store).unwrap(),
         RangeOwnership::default()
@@ -598,7 +596,7 @@ fn check_drain_after_accepted_loss(is_gone: bool) {
         value,
     }));
     let answers = cluster.decide(3, &[learn]);
-    assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
+    assert_matches!(answers[..], [Answer::Written(_)]);
     cluster.view.members[2].state = MemberState::Lost;
     let noted = set_lists(&mut cluster, &[&[0, 1, 3]]);
     if is_gone {

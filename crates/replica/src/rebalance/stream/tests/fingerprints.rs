@@ -1,6 +1,7 @@
 //! A source is skipped if its fingerprints equal the target's.
 
 use super::*;
+use std::assert_matches;
 
 const KEYS: usize = 300;
 
@@ -51,7 +52,7 @@ fn requests(cluster: &Cluster, server: usize) -> Vec<usize> {
 #[test]
 fn equal_sources_take_one_request_each() {
     let cluster = equal_replicas();
-    assert!(matches!(requests(&cluster, 4)[..], [1, 1, 4..=9]));
+    assert_matches!(requests(&cluster, 4)[..], [1, 1, 4..=9]);
     assert_eq!(cluster.servers[3].1.entries(Family::Records).len(), KEYS);
     assert_eq!(requests(&cluster, 1), [1, 1]);
 }
@@ -63,13 +64,13 @@ fn a_source_with_one_more_tombstone_or_promise_is_not_skipped() {
         let cluster = equal_replicas();
         cluster.put(source, LWW, "deleted", None);
         requests(&cluster, 4);
-        assert!(matches!(cluster.found(4, LWW, "deleted"), Answer::Found(_)));
+        assert_matches!(cluster.found(4, LWW, "deleted"), Answer::Found(_));
 
         let cluster = equal_replicas();
         cluster.prepare(source, "promised", promised);
         requests(&cluster, 4);
         let answer = cluster.prepare(4, "promised", promised - 1);
-        assert!(matches!(answer, Answer::Preempted(_)), "{answer:?}");
+        assert_matches!(answer, Answer::Preempted(_));
     }
 }
 
@@ -78,5 +79,5 @@ fn a_source_that_has_found_corruption_is_compared_page_by_page() {
     let cluster = equal_replicas();
     let (key, _) = cluster.servers[1].1.entries(Family::Records).remove(0);
     cluster.fingerprints[1].record_corrupt(&key);
-    assert!(matches!(requests(&cluster, 1)[..], [1, 4..=9]));
+    assert_matches!(requests(&cluster, 1)[..], [1, 4..=9]);
 }

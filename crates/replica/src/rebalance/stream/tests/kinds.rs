@@ -6,6 +6,7 @@ use annulet_protocol::register::message::{Accept, Learn, Promise, ReadRegister};
 use annulet_protocol::register::{Change as Turned, Condition, Register, Turn};
 use annulet_protocol::siblings::message::AssignDot;
 use annulet_protocol::siblings::{Siblings, Write as Value};
+use std::assert_matches;
 
 const KEY: Bytes = Bytes::from_static(b"k");
 const SIBLINGS: u32 = 4;
@@ -147,7 +148,7 @@ fn register_accepted_with_a_reserved_ballot_is_streamed_once_with_that_ballot() 
     let accept = [Mutation::Accept(Box::new(accept))];
     for server in 1..=3 {
         let answers = cluster.decide(server, &accept);
-        assert!(matches!(answers[..], [Answer::Accepted(_)]), "{answers:?}");
+        assert_matches!(answers[..], [Answer::Accepted(_)]);
     }
     cluster.open(&[0, 1, 3]);
     assert_eq!(cluster.copy(&mut Streamer::default(), 4), 1);
@@ -177,7 +178,7 @@ fn new_replica_receives_the_last_accepted_value_despite_a_higher_promise() {
     learn(&cluster, 2, 7, "new");
     cluster.open(&[0, 1, 3]);
     let promise = cluster.prepare(4, "k", 9);
-    assert!(matches!(promise, Answer::Promise(_)), "{promise:?}");
+    assert_matches!(promise, Answer::Promise(_));
     copy_all(&cluster);
     let promise = read_on_new_replica(&cluster);
     assert_eq!(promise.promised, ballot(9));

@@ -8,6 +8,7 @@ use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::Hint;
 use annulet_protocol::siblings::Write as Value;
 use annulet_protocol::siblings::message::AssignDot;
+use std::assert_matches;
 
 const KEY: Bytes = Bytes::from_static(b"k");
 const SIBLINGS: u32 = 4;
@@ -36,7 +37,7 @@ fn write(cluster: &Cluster, server: usize, record: &Record) {
         forward: false,
     };
     let answers = cluster.decide(server, &[Mutation::Write(write)]);
-    assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
+    assert_matches!(answers[..], [Answer::Written(_)]);
 }
 
 /// Stores a hint on node 4 and quarantines it.
@@ -85,7 +86,7 @@ fn hint_that_a_replica_still_has_is_delivered_and_dropped() {
             1,
             "node {down} may lack the record"
         );
-        assert!(matches!(cluster.found(3, LWW, "k"), Answer::Absent(_)));
+        assert_matches!(cluster.found(3, LWW, "k"), Answer::Absent(_));
     }
     run_review(&cluster, &mut review, None);
     assert_eq!(cluster.found(3, LWW, "k"), Answer::Found(old));
@@ -101,7 +102,7 @@ fn hint_that_no_replica_has_is_withheld_until_a_write_supersedes_it() {
     assert_eq!(tally(&cluster).quarantined, 1);
     for server in 1..=3 {
         let found = cluster.found(server, LWW, "k");
-        assert!(matches!(found, Answer::Absent(_)), "{found:?}");
+        assert_matches!(found, Answer::Absent(_));
         write(&cluster, server, &record(NOW_MS));
     }
     run_review(&cluster, &mut review, None);
@@ -128,7 +129,7 @@ fn sibling_that_no_replica_has_is_delivered_to_all_replicas() {
     run_review(&cluster, &mut QuarantineReview::default(), None);
     for server in 1..=3 {
         let found = cluster.found(server, SIBLINGS, "k");
-        assert!(matches!(found, Answer::Siblings(_)), "{found:?}");
+        assert_matches!(found, Answer::Siblings(_));
     }
     assert_eq!(tally(&cluster), Tally::default());
 }

@@ -59,7 +59,7 @@ fn a_dead_source_is_tried_once_and_still_does_not_count_towards_the_majority() {
         streamer.follow(&cluster.view, NodeId(4));
         streamer.rebuilds.handle_probe(LEAVING, !is_dead);
         for (job, progress) in &mut streamer.jobs {
-            progress.over = job.source.0 <= read;
+            progress.is_done = job.source.0 <= read;
             progress.failures = if job.source == LEAVING { 1 } else { 3 };
         }
         assert_eq!(cluster.done(&streamer, 4), is_done);

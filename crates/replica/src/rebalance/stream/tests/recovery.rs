@@ -27,7 +27,10 @@ fn an_unrecovered_replica_serves_no_page() {
         let mut streamer = Streamer::default();
         cluster.copy(&mut streamer, 4);
         assert!(!cluster.done(&streamer, 4), "{loss:?}");
-        let over = streamer.jobs.iter().filter(|(_, progress)| progress.over);
+        let over = streamer
+            .jobs
+            .iter()
+            .filter(|(_, progress)| progress.is_done);
         let read: Vec<_> = over.map(|(job, _)| job.source).collect();
         assert_eq!(read, [NodeId(3)], "{loss:?}");
     }

@@ -6,6 +6,7 @@ use annulet_protocol::message::Touch;
 use annulet_protocol::record::Expiry;
 use annulet_protocol::register::Verdict;
 use annulet_protocol::repair::status::PurgeDelayCause;
+use std::assert_matches;
 
 const KEY: (u32, &str) = (LWW, "k");
 
@@ -53,7 +54,7 @@ fn only_tombstones_and_expired_records_are_purged_after_the_grace() {
         assert_eq!(cluster.nodes[&id].store.entries(Family::Values), []);
         assert_eq!(cluster.value(id, (LWW, "live")), Some(text("v")));
         let floor = cluster.marks(id, LWW).floor;
-        assert!(matches!(cluster.read(id, KEY), Answer::Absent(absent) if absent.floor == floor));
+        assert_matches!(cluster.read(id, KEY), Answer::Absent(absent) if absent.floor == floor);
         let kinds = [Source::FirstHand, Source::Repair, Source::Handoff];
         let kinds = kinds.map(|source| refusal(&cluster.send(id, from(source, &deleted))).unwrap());
         assert_eq!(
@@ -143,10 +144,7 @@ fn a_late_renewal_does_not_bring_a_purged_value_back() {
     let mut session = cluster.put(&REPLICAS, KEY, Some("v"), None);
     cluster.put(&REPLICAS, KEY, None, None);
     cluster.run_past_grace();
-    assert!(matches!(
-        cluster.touch(1, &session, 30_000),
-        Answer::Lacking(_)
-    ));
+    assert_matches!(cluster.touch(1, &session, 30_000), Answer::Lacking(_));
     let head = &mut session.record.head;
     head.expiry = Some(Expiry::seal(LWW, b"k", &head.version, 0, cluster.stamp()));
     assert!(refusal(&cluster.send(1, from(Source::Repair, &session))).is_some());

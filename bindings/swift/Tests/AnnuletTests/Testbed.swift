@@ -2,16 +2,16 @@ import Annulet
 import Foundation
 
 /// The clusters that the tests run against, which `annulet-fixture` has started.
-struct Scene: Decodable {
+struct Testbed: Decodable {
     let cases: String
     let profiles: [String: String]
     let servers: [String: Int32]
     let settings: [String: String]
     let move: [String]
 
-    static let current: Scene = {
-        guard let file = ProcessInfo.processInfo.environment["ANNULET_SCENE"] else {
-            fatalError("ANNULET_SCENE is missing: run these by `make test-swift`")
+    static let current: Testbed = {
+        guard let file = ProcessInfo.processInfo.environment["ANNULET_TESTBED"] else {
+            fatalError("ANNULET_TESTBED is missing: run these by `make test-swift`")
         }
         do {
             return try read(file)

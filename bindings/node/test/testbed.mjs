@@ -6,9 +6,9 @@ import { readFileSync, readdirSync } from 'node:fs'
 import { createConnection } from 'node:net'
 import { promisify } from 'node:util'
 
-export const scene = JSON.parse(readFileSync(process.env.ANNULET_SCENE, 'utf8'))
-export const cases = JSON.parse(readFileSync(scene.cases, 'utf8')).cases
-export const profile = scene.profiles.main
+export const testbed = JSON.parse(readFileSync(process.env.ANNULET_TESTBED, 'utf8'))
+export const cases = JSON.parse(readFileSync(testbed.cases, 'utf8')).cases
+export const profile = testbed.profiles.main
 
 /**
  * Sends a signal. For SIGSTOP, waits until every thread of the process has stopped, because the
@@ -24,8 +24,8 @@ export function send(process_, name) {
 
 /** Like `send`, also from a system that cannot reach the process. See tests/platforms. */
 export async function sendOrRelay(process_, name) {
-  if (scene.signal_relay === undefined) return send(process_, name)
-  const relay = createConnection(scene.signal_relay, '127.0.0.1')
+  if (testbed.signal_relay === undefined) return send(process_, name)
+  const relay = createConnection(testbed.signal_relay, '127.0.0.1')
   relay.write(`${process_} ${name}\n`)
   await once(relay, 'data')
   relay.destroy()
@@ -33,17 +33,17 @@ export async function sendOrRelay(process_, name) {
 
 /** Runs `act` while the server of the single-node cluster is paused. */
 export async function whileStopped(act) {
-  send(scene.servers.lonely, 'STOP')
+  send(testbed.servers.lonely, 'STOP')
   try {
     return await act()
   } finally {
-    send(scene.servers.lonely, 'CONT')
+    send(testbed.servers.lonely, 'CONT')
   }
 }
 
 /** Changes the ring of cluster `moving`, and waits for the rebalance to finish. */
 export async function move() {
-  const [program, ...args] = scene.move
+  const [program, ...args] = testbed.move
   // Generous enough for a busy machine, so that only a hang times out.
   await promisify(execFile)(program, args, { timeout: 240_000 })
 }
