@@ -357,6 +357,22 @@ function options(...names) {
   }
 }
 
+/** The facade's name of each option. */
+const FIELDS = new Map(
+  Object.keys(TAKERS).map((name) => [name, name.replace(/[A-Z]/g, '_$&').toLowerCase()]),
+)
+
+/** Lists names and values in turn: the `others`, then the checked options that are set. */
+function request(options, others = {}) {
+  const turns = []
+  for (const name of Object.keys(others)) turns.push(name, others[name])
+  for (const name of Object.keys(options)) {
+    const option = options[name]
+    if (option !== undefined && name !== 'signal') turns.push(FIELDS.get(name), option)
+  }
+  return turns
+}
+
 /** The options of `connect`, which the adapters take too. */
 const connecting = options(
   'profile',
@@ -395,6 +411,7 @@ module.exports = {
   keys,
   options,
   packed,
+  request,
   size,
   stored,
   value,

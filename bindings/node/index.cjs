@@ -6,7 +6,7 @@ const gets = require('./gets.cjs')
 const { awaited, given, join, port, run, shown } = require('./calls.cjs')
 const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
 const { called, connecting, entries, key, keys, options, value, words } = require('./given.cjs')
-const { amount64, duration, encoded, json, size } = require('./given.cjs')
+const { amount64, duration, encoded, json, request, size } = require('./given.cjs')
 const { Lock, acquired } = require('./lock.cjs')
 const { setLogger } = require('./log.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written } = require('./values.cjs')
@@ -177,6 +177,13 @@ class Bucket {
     return this.#native.origin()
   }
 
+  /** Makes a call of the facade. `others` checks its arguments, so that a wrong one rejects. */
+  #call(name, take, given, show, others) {
+    return run(take, given, show, (id, options) =>
+      this.#native.call(id, name, request(options, others?.())),
+    )
+  }
+
   get(of, given) {
     if (this.#isCached) return this.#getCached(of, given)
     return join(reading, given, read.entry, (id, options) =>
@@ -212,9 +219,8 @@ class Bucket {
   async getMerged(of, resolve, given_) {
     const options = leveled(given_)
     called('resolve', resolve)
-    const found = await run(asRead, options, read.handle, (id, { level, timeoutMs }) =>
-      this.#native.beginMerge(id, key(of), level, timeoutMs),
-    )
+    const at = () => ({ key: key(of) })
+    const found = await this.#call('begin_merge', asRead, options, read.handle, at)
     const unmerged = shown(found.unmerged(), read.siblings)
     const merged =
       unmerged === null ? undefined : value(await awaited(resolve(unmerged), options.signal))
@@ -223,10 +229,10 @@ class Bucket {
 
   async getOrCompute(of, compute, given) {
     const options = filling(given)
-    const { ttlMs, locks, waitMs, level, timeoutMs, signal } = options
+    const { signal } = options
     called('compute', compute)
     signal?.throwIfAborted()
-    const fill = this.#native.beginFill(key(of), ttlMs, locks, waitMs, level, timeoutMs)
+    const fill = this.#native.beginFill(request(options, { key: key(of) }))
     try {
       const hit = this.#isCached ? shown(fill.hit(), read.entry) : null
       const found = hit ?? (await run(asRead, options, read.entry, (id) => fill.value(port, id)))
@@ -239,9 +245,7 @@ class Bucket {
   }
 
   exists(of, given) {
-    return run(reading, given, read.flag, (id, { level, timeoutMs, stale }) =>
-      this.#native.exists(id, key(of), level, timeoutMs, stale),
-    )
+    return this.#call('exists', reading, given, read.flag, () => ({ key: key(of) }))
   }
 
   put(of, stored, given) {
@@ -266,33 +270,25 @@ class Bucket {
   }
 
   delete(of, given) {
-    return run(deleting, given, read.written, (id, { context, level, timeoutMs }) =>
-      this.#native.delete(id, key(of), context, level, timeoutMs),
-    )
+    return this.#call('delete', deleting, given, read.written, () => ({ key: key(of) }))
   }
 
   remove(of, given) {
-    return run(leveled, given, read.flag, (id, { level, timeoutMs }) =>
-      this.#native.remove(id, key(of), level, timeoutMs),
-    )
+    return this.#call('remove', leveled, given, read.flag, () => ({ key: key(of) }))
   }
 
   deletePrefix(prefix, given) {
-    return run(prefixed, given, read.number, (id, { acrossGroups, level, timeoutMs }) =>
-      this.#native.deletePrefix(id, key(prefix), acrossGroups, level, timeoutMs),
-    )
+    return this.#call('delete_prefix', prefixed, given, read.number, () => ({
+      prefix: key(prefix),
+    }))
   }
 
   deleteGroup(group, given) {
-    return run(leveled, given, read.number, (id, { level, timeoutMs }) =>
-      this.#native.deleteGroup(id, key(group), level, timeoutMs),
-    )
+    return this.#call('delete_group', leveled, given, read.number, () => ({ group: key(group) }))
   }
 
   clear(given) {
-    return run(leveled, given, read.number, (id, { level, timeoutMs }) =>
-      this.#native.clear(id, level, timeoutMs),
-    )
+    return this.#call('clear', leveled, given, read.number)
   }
 
   increment(of, by, given) {
@@ -304,57 +300,49 @@ class Bucket {
   }
 
   #increment(of, by, given, show) {
-    return run(counting, given, show, (id, { ttlMs, expiresAtMs, timeoutMs, mustExist }) => {
-      const [at, amount] = [key(of), amount64(by)]
-      this.#native.incrementDetailed(id, at, amount, ttlMs, expiresAtMs, timeoutMs, mustExist)
-    })
+    const operands = () => ({ key: key(of), by: amount64(by) })
+    return this.#call('increment_detailed', counting, given, show, operands)
   }
 
   async lock(name, ttlMs, given) {
     const options = plain(given)
     const show = (parcel) => acquired(parcel.handle(), options.signal)
-    return await run(asRead, options, show, (id, { timeoutMs }) =>
-      this.#native.lock(id, key(name), duration('ttlMs', ttlMs), timeoutMs),
-    )
+    const lease = () => ({ key: key(name), ttl_ms: duration('ttlMs', ttlMs) })
+    return await this.#call('lock', asRead, options, show, lease)
   }
 
   touch(of, given) {
-    return run(touching, given, read.writtenIfAny, (id, options) => {
-      const { ttlMs, expiresAtMs, level, timeoutMs } = options
-      return this.#native.touch(id, key(of), ttlMs, expiresAtMs, level, timeoutMs)
-    })
+    return this.#call('touch', touching, given, read.writtenIfAny, () => ({ key: key(of) }))
   }
 
   putIfVersion(of, stored, version, given) {
-    return run(updating, given, read.written, (id, { ttlMs, expiresAtMs, timeoutMs, keepTtl }) => {
-      const [at, bytes] = [key(of), value(stored)]
-      words('a version', version)
-      this.#native.putIfVersion(id, at, bytes, version, ttlMs, expiresAtMs, timeoutMs, keepTtl)
-    })
+    return this.#call('put_if_version', updating, given, read.written, () => ({
+      key: key(of),
+      value: value(stored),
+      version: words('a version', version),
+    }))
   }
 
   putIfAbsent(of, stored, given) {
-    return run(condition, given, read.written, (id, { ttlMs, expiresAtMs, timeoutMs }) => {
-      const [at, bytes] = [key(of), value(stored)]
-      return this.#native.putIfAbsent(id, at, bytes, ttlMs, expiresAtMs, timeoutMs)
-    })
+    return this.#call('put_if_absent', condition, given, read.written, () => ({
+      key: key(of),
+      value: value(stored),
+    }))
   }
 
   deleteIfVersion(of, version, given) {
-    return run(plain, given, read.written, (id, { timeoutMs }) =>
-      this.#native.deleteIfVersion(id, key(of), words('a version', version), timeoutMs),
-    )
+    return this.#call('delete_if_version', plain, given, read.written, () => ({
+      key: key(of),
+      version: words('a version', version),
+    }))
   }
 
   async update(of, change, given) {
     const options = updating(given)
-    const { ttlMs, expiresAtMs, timeoutMs } = options
-    const at = key(of)
+    const at = { key: key(of) }
     called('change', change)
     const step = (show, start) => run(asRead, options, show, start)
-    const steps = await step(read.handle, (id) =>
-      this.#native.beginUpdate(id, at, ttlMs, expiresAtMs, timeoutMs, options.keepTtl),
-    )
+    const steps = await this.#call('begin_update', asRead, options, read.handle, () => at)
     for (;;) {
       const found = await step(read.entry, (id) => steps.value(port, id))
       const next = await awaited(change(found === null ? null : found.value), options.signal)
@@ -365,9 +353,10 @@ class Bucket {
   }
 
   resolve(of, opId, given) {
-    return run(aborting, given, read.resolved, (id) =>
-      this.#native.resolve(id, key(of), words('an operation id', opId)),
-    )
+    return this.#call('resolve', aborting, given, read.resolved, () => ({
+      key: key(of),
+      op_id: words('an operation id', opId),
+    }))
   }
 
   multiGet(of, given) {
@@ -398,9 +387,7 @@ class Bucket {
   }
 
   #scan(keysOnly, options, show) {
-    const { prefix, pageEntries, cursor, level, timeoutMs, startAfter, reverse, limit } = options
-    const rest = [pageEntries, cursor, level, timeoutMs, startAfter, reverse, limit]
-    const scan = this.#native.scan(keysOnly, prefix, ...rest)
+    const scan = this.#native.scan(request(options, { keys_only: keysOnly }))
     return new Scan(given(scan, read.handle), options, show)
   }
 }
@@ -421,6 +408,9 @@ class Session {
   }
 }
 
+/** The arguments of a call that names a bucket. */
+const named = (name) => () => ({ name: words('a name', name) })
+
 class Client {
   #native
 
@@ -436,6 +426,13 @@ class Client {
     return new Bucket(given(this.#native.bucket(port, words('a name', name)), read.handle), name)
   }
 
+  /** As a bucket's `#call`. */
+  #call(name, take, given, show, others) {
+    return run(take, given, show, (id, options) =>
+      this.#native.call(port, id, name, request(options, others?.())),
+    )
+  }
+
   defaultBucket() {
     return this.#native.defaultBucket()
   }
@@ -449,74 +446,39 @@ class Client {
   }
 
   createBucket(name, given) {
-    return run(creating, given, read.policy, (id, options) => {
-      const { mode, replicas, durability, readLevel, writeLevel, ttlMs, merge, graceMs } = options
-      return this.#native.createBucket(
-        port,
-        id,
-        words('a name', name),
-        mode,
-        replicas,
-        durability,
-        readLevel,
-        writeLevel,
-        ttlMs,
-        merge,
-        graceMs,
-        options.maxBytes,
-        options.evict,
-        options.cache,
-        options.regions,
-        options.ifAbsent,
-        options.groupBy,
-        options.groupMaxBytes,
-      )
-    })
+    return this.#call('create_bucket', creating, given, read.policy, named(name))
   }
 
   setBucket(name, given) {
-    return run(setting, given, read.policy, (id, options) => {
-      const { readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions } = options
-      const changes = [readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions]
-      const groups = [options.groupBy, options.groupMaxBytes]
-      this.#native.setBucket(port, id, words('a name', name), ...changes, ...groups)
-    })
+    return this.#call('set_bucket', setting, given, read.policy, named(name))
   }
 
   deleteBucket(name, given) {
-    return run(aborting, given, read.nothing, (id) =>
-      this.#native.deleteBucket(port, id, words('a name', name)),
-    )
+    return this.#call('delete_bucket', aborting, given, read.nothing, named(name))
   }
 
   moveBucket(name, given) {
-    return run(moving, given, read.nothing, (id, { replicas, regions }) =>
-      this.#native.moveBucket(port, id, words('a name', name), replicas, regions),
-    )
+    return this.#call('move_bucket', moving, given, read.nothing, named(name))
   }
 
   cancelBucketMove(name, given) {
-    return run(aborting, given, read.nothing, (id) =>
-      this.#native.cancelBucketMove(port, id, words('a name', name)),
-    )
+    return this.#call('cancel_bucket_move', aborting, given, read.nothing, named(name))
   }
 
   bucketMoveStatus(name, given) {
-    return run(aborting, given, read.moveStatus, (id) =>
-      this.#native.bucketMoveStatus(port, id, words('a name', name)),
-    )
+    return this.#call('bucket_move_status', aborting, given, read.moveStatus, named(name))
   }
 
   eraseDeletedBuckets(given) {
-    return run(aborting, given, read.nothing, (id) => this.#native.eraseDeletedBuckets(port, id))
+    return this.#call('erase_deleted_buckets', aborting, given, read.nothing)
   }
 
   erasureStatus(given) {
-    return run(aborting, given, read.moveStatus, (id) => this.#native.erasureStatus(port, id))
+    return this.#call('erasure_status', aborting, given, read.moveStatus)
   }
 
   buckets(given) {
-    return run(aborting, given, read.policies, (id) => this.#native.buckets(port, id))
+    return this.#call('buckets', aborting, given, read.policies)
   }
 
   statistics() {
@@ -538,7 +500,7 @@ function connect(given) {
     const variables = Object.keys(process.env)
       .filter((name) => name.startsWith('ANNULET_') && process.env[name])
       .map((name) => [name, String(process.env[name])])
-    return native.connect(port, id, options, variables)
+    return native.connect(port, id, request(options), variables)
   })
 }
 

@@ -1,11 +1,10 @@
 //! The bucket handle and its multi-step operations.
 
 use crate::port::Port;
+use crate::request::filled;
 use crate::result_buffer::ResultBuffer;
 use crate::values::{Encode, encoded};
-use annulet::facade::{
-    self, Get, IncrementOptions, LockOptions, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions,
-};
+use annulet::facade::{self, Get, Put, RawEntry, ReadOptions, WriteOptions};
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -56,14 +55,14 @@ impl Bucket {
 /// A key argument. Reading a string here is cheaper than converting it to a buffer in JavaScript.
 type Key<'a> = Either<String, &'a [u8]>;
 
-fn bytes_of(key: Key<'_>) -> Bytes {
+pub(crate) fn bytes_of(key: Key<'_>) -> Bytes {
     match key {
         Either::A(text) => copied(text.as_bytes()),
         Either::B(bytes) => copied(bytes),
     }
 }
 
-fn copied(bytes: &[u8]) -> Bytes {
+pub(crate) fn copied(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -152,54 +151,6 @@ impl Bucket {
     }
 
     #[napi]
-    pub fn begin_merge(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = reading(level.as_ref(), timeout_ms, false);
-        self.port
-            .begin(id, self.bucket.begin_merge(bytes_of(key), options));
-    }
-
-    #[napi]
-    pub fn begin_fill(
-        &self,
-        key: Key<'_>,
-        ttl_ms: Option<f64>,
-        locks: Option<String>,
-        wait_ms: Option<f64>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) -> Fill {
-        let options = facade::FillOptions {
-            ttl_ms,
-            locks,
-            wait_ms,
-            level,
-            timeout_ms,
-        };
-        let fill = self.bucket.begin_fill(bytes_of(key), options);
-        Fill { fill }
-    }
-
-    #[napi]
-    pub fn exists(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-        stale: bool,
-    ) {
-        let options = reading(level.as_ref(), timeout_ms, stale);
-        self.port
-            .begin(id, self.bucket.exists(bytes_of(key), options));
-    }
-
-    #[napi]
     pub fn put(
         &self,
         id: u32,
@@ -218,192 +169,6 @@ impl Bucket {
         let put = Put::new(&self.bucket, bytes_of(key), copied(value), options);
         self.port
             .begin_with(id, |caller| put.begin(|done| caller.complete(done)));
-    }
-
-    #[napi]
-    pub fn delete(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        context: Option<&[u8]>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = WriteOptions {
-            context: context.map(copied),
-            ..writing(level.as_ref(), timeout_ms, None, None)
-        };
-        self.port
-            .begin(id, self.bucket.delete(bytes_of(key), options));
-    }
-
-    #[napi]
-    pub fn remove(&self, id: u32, key: Key<'_>, level: Option<String>, timeout_ms: Option<f64>) {
-        let options = writing(level.as_ref(), timeout_ms, None, None);
-        self.port
-            .begin(id, self.bucket.remove(bytes_of(key), options));
-    }
-
-    #[napi]
-    pub fn delete_prefix(
-        &self,
-        id: u32,
-        prefix: Key<'_>,
-        across_groups: bool,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = writing(level.as_ref(), timeout_ms, None, None);
-        let delete = self
-            .bucket
-            .delete_prefix(bytes_of(prefix), across_groups, options);
-        self.port.begin(id, delete);
-    }
-
-    #[napi]
-    pub fn delete_group(
-        &self,
-        id: u32,
-        group: Key<'_>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = writing(level.as_ref(), timeout_ms, None, None);
-        self.port
-            .begin(id, self.bucket.delete_group(bytes_of(group), options));
-    }
-
-    #[napi]
-    pub fn clear(&self, id: u32, level: Option<String>, timeout_ms: Option<f64>) {
-        let options = writing(level.as_ref(), timeout_ms, None, None);
-        self.port.begin(id, self.bucket.clear(options));
-    }
-
-    /// Serves `increment` too. `given.cjs` has checked that `by` fits into 64 bits.
-    #[napi]
-    pub fn increment_detailed(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        by: BigInt,
-        ttl_ms: Option<f64>,
-        expires_at_ms: Option<f64>,
-        timeout_ms: Option<f64>,
-        must_exist: bool,
-    ) {
-        let options = IncrementOptions {
-            ttl_ms,
-            expires_at_ms,
-            timeout_ms,
-            must_exist,
-        };
-        let key = bytes_of(key);
-        let (by, _) = by.get_i64();
-        self.port
-            .begin(id, self.bucket.increment_detailed(key, by, options));
-    }
-
-    #[napi]
-    pub fn lock(&self, id: u32, name: Key<'_>, ttl_ms: f64, timeout_ms: Option<f64>) {
-        let options = LockOptions { timeout_ms };
-        self.port
-            .begin(id, self.bucket.lock(bytes_of(name), ttl_ms, options));
-    }
-
-    #[napi]
-    pub fn touch(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        ttl_ms: Option<f64>,
-        expires_at_ms: Option<f64>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = writing(level.as_ref(), timeout_ms, ttl_ms, expires_at_ms);
-        self.port
-            .begin(id, self.bucket.touch(bytes_of(key), options));
-    }
-
-    #[napi]
-    pub fn put_if_version(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        value: &[u8],
-        version: String,
-        ttl_ms: Option<f64>,
-        expires_at_ms: Option<f64>,
-        timeout_ms: Option<f64>,
-        keep_ttl: bool,
-    ) {
-        let options = WriteOptions {
-            keep_ttl,
-            ..writing(None, timeout_ms, ttl_ms, expires_at_ms)
-        };
-        let key = bytes_of(key);
-        let value = copied(value);
-        self.port
-            .begin(id, self.bucket.put_if_version(key, value, version, options));
-    }
-
-    #[napi]
-    pub fn put_if_absent(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        value: &[u8],
-        ttl_ms: Option<f64>,
-        expires_at_ms: Option<f64>,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = writing(None, timeout_ms, ttl_ms, expires_at_ms);
-        let put = self
-            .bucket
-            .put_if_absent(bytes_of(key), copied(value), options);
-        self.port.begin(id, put);
-    }
-
-    #[napi]
-    pub fn delete_if_version(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        version: String,
-        timeout_ms: Option<f64>,
-    ) {
-        let options = writing(None, timeout_ms, None, None);
-        self.port.begin(
-            id,
-            self.bucket
-                .delete_if_version(bytes_of(key), version, options),
-        );
-    }
-
-    #[napi]
-    pub fn begin_update(
-        &self,
-        id: u32,
-        key: Key<'_>,
-        ttl_ms: Option<f64>,
-        expires_at_ms: Option<f64>,
-        timeout_ms: Option<f64>,
-        keep_ttl: bool,
-    ) {
-        let options = WriteOptions {
-            keep_ttl,
-            ..writing(None, timeout_ms, ttl_ms, expires_at_ms)
-        };
-        self.port
-            .begin(id, self.bucket.begin_update(bytes_of(key), options));
-    }
-
-    #[napi]
-    pub fn resolve(&self, id: u32, key: Key<'_>, op_id: String) {
-        self.port.begin(
-            id,
-            self.bucket.resolve(bytes_of(key), facade::op_id(&op_id)),
-        );
     }
 
     #[napi]
@@ -455,32 +220,21 @@ impl Bucket {
     }
 
     #[napi]
-    #[allow(clippy::too_many_arguments, reason = "each is an option in JavaScript")]
-    pub fn scan<'env>(
-        &self,
-        env: &'env Env,
-        keys_only: bool,
-        prefix: Option<Key<'_>>,
-        page_entries: Option<i64>,
-        cursor: Option<String>,
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-        start_after: Option<Key<'_>>,
-        reverse: bool,
-        limit: Option<i64>,
-    ) -> Result<Vec<Unknown<'env>>> {
-        let options = ScanOptions {
-            keys_only,
-            page_entries,
-            cursor,
-            level: level.as_deref(),
-            timeout_ms,
-            prefix: prefix.map(bytes_of),
-            start_after: start_after.map(bytes_of),
-            reverse,
-            limit,
-        };
-        encoded(env, self.bucket.scan(options))
+    pub fn call(&self, id: u32, name: String, request: Array<'_>) -> Result<()> {
+        let work = self.bucket.call(name, filled(request)?);
+        self.port.begin(id, work);
+        Ok(())
+    }
+
+    #[napi]
+    pub fn begin_fill(&self, request: Array<'_>) -> Result<Fill> {
+        let fill = self.bucket.begin_fill(filled(request)?);
+        Ok(Fill { fill })
+    }
+
+    #[napi]
+    pub fn scan<'env>(&self, env: &'env Env, request: Array<'_>) -> Result<Vec<Unknown<'env>>> {
+        encoded(env, self.bucket.scan(filled(request)?))
     }
 
     #[napi]

@@ -8,6 +8,7 @@
 //! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose methods start operations
 //! - [`merges`]: counters and sets for the built-in merges
 //! - [`port`]: tracks running operations, and delivers their results to the event loop in batches
+//! - [`request`]: converts the arguments of calls that cross by name
 //! - [`values`]: encodes results into a [`result_buffer`]
 
 /// For Rust's allocations only; the JavaScript engine keeps its own allocator.
@@ -19,6 +20,7 @@ mod client;
 mod lock;
 mod merges;
 mod port;
+mod request;
 mod result_buffer;
 mod values;
 mod watch;

@@ -1,13 +1,12 @@
 //! The bucket handle and its multi-step operations.
 
-use crate::convert::{Binary, Key, Milliseconds, SaturatingInt, UnixMs, Value};
+use crate::convert::{Binary, Key, Milliseconds, UnixMs, Value};
 use crate::errors::py_error;
 use crate::operation::{Operation, Work};
+use crate::request::{Named, filled};
 use crate::values::{IntoPython, all_bytes};
 use crate::watch::Watch;
-use annulet::facade::{
-    self, Get, IncrementOptions, LockOptions, Put, ReadOptions, ScanOptions, WriteOptions,
-};
+use annulet::facade::{self, Get, Put, ReadOptions, WriteOptions};
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -46,11 +45,11 @@ impl Bucket {
     }
 }
 
-fn reading(level: Option<&str>, timeout: Option<Milliseconds>) -> ReadOptions<'_> {
+fn reading(level: Option<&str>, timeout: Option<Milliseconds>, stale: bool) -> ReadOptions<'_> {
     ReadOptions {
         level,
         timeout_ms: timeout.map(|ms| ms.0),
-        stale: false,
+        stale,
     }
 }
 
@@ -67,20 +66,6 @@ fn writing<'a>(
         expires_at_ms: expires_at.map(|at| at.0),
         keep_ttl: false,
         context: None,
-    }
-}
-
-fn counting(
-    ttl: Option<Milliseconds>,
-    expires_at: Option<UnixMs>,
-    must_exist: bool,
-    timeout: Option<Milliseconds>,
-) -> IncrementOptions {
-    IncrementOptions {
-        ttl_ms: ttl.map(|ms| ms.0),
-        expires_at_ms: expires_at.map(|at| at.0),
-        timeout_ms: timeout.map(|ms| ms.0),
-        must_exist,
     }
 }
 
@@ -101,53 +86,8 @@ impl Bucket {
         timeout: Option<Milliseconds>,
         stale: bool,
     ) -> Operation {
-        let options = ReadOptions {
-            stale,
-            ..reading(level, timeout)
-        };
+        let options = reading(level, timeout, stale);
         Operation::of(Work::Get(Get::new(&self.bucket, key.0, options)))
-    }
-
-    fn begin_merge(
-        &self,
-        key: Key,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        Operation::new(self.bucket.begin_merge(key.0, reading(level, timeout)))
-    }
-
-    fn begin_fill(
-        &self,
-        key: Key,
-        ttl: Option<Milliseconds>,
-        locks: Option<String>,
-        wait: Option<Milliseconds>,
-        level: Option<String>,
-        timeout: Option<Milliseconds>,
-    ) -> Fill {
-        let options = facade::FillOptions {
-            ttl_ms: ttl.map(|ms| ms.0),
-            locks,
-            wait_ms: wait.map(|ms| ms.0),
-            level,
-            timeout_ms: timeout.map(|ms| ms.0),
-        };
-        Fill(self.bucket.begin_fill(key.0, options))
-    }
-
-    fn exists(
-        &self,
-        key: Key,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-        stale: bool,
-    ) -> Operation {
-        let options = ReadOptions {
-            stale,
-            ..reading(level, timeout)
-        };
-        Operation::new(self.bucket.exists(key.0, options))
     }
 
     fn put(
@@ -167,152 +107,6 @@ impl Bucket {
         Operation::of(Work::Put(Put::new(&self.bucket, key.0, value.0, options)))
     }
 
-    fn delete(
-        &self,
-        key: Key,
-        context: Option<Binary>,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = WriteOptions {
-            context: context.map(|context| context.0),
-            ..writing(level, timeout, None, None)
-        };
-        Operation::new(self.bucket.delete(key.0, options))
-    }
-
-    fn remove(&self, key: Key, level: Option<&str>, timeout: Option<Milliseconds>) -> Operation {
-        let options = writing(level, timeout, None, None);
-        Operation::new(self.bucket.remove(key.0, options))
-    }
-
-    fn delete_prefix(
-        &self,
-        prefix: Key,
-        across_groups: bool,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = writing(level, timeout, None, None);
-        Operation::new(self.bucket.delete_prefix(prefix.0, across_groups, options))
-    }
-
-    fn delete_group(
-        &self,
-        group: Key,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = writing(level, timeout, None, None);
-        Operation::new(self.bucket.delete_group(group.0, options))
-    }
-
-    fn clear(&self, level: Option<&str>, timeout: Option<Milliseconds>) -> Operation {
-        Operation::new(self.bucket.clear(writing(level, timeout, None, None)))
-    }
-
-    fn increment(
-        &self,
-        key: Key,
-        by: i64,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        must_exist: bool,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = counting(ttl, expires_at, must_exist, timeout);
-        Operation::new(self.bucket.increment(key.0, by, options))
-    }
-
-    fn increment_detailed(
-        &self,
-        key: Key,
-        by: i64,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        must_exist: bool,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = counting(ttl, expires_at, must_exist, timeout);
-        Operation::new(self.bucket.increment_detailed(key.0, by, options))
-    }
-
-    fn lock(&self, name: Key, ttl: Milliseconds, timeout: Option<Milliseconds>) -> Operation {
-        let timeout_ms = timeout.map(|ms| ms.0);
-        crate::lock::acquire(self.bucket.lock(name.0, ttl.0, LockOptions { timeout_ms }))
-    }
-
-    fn touch(
-        &self,
-        key: Key,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = writing(level, timeout, ttl, expires_at);
-        Operation::new(self.bucket.touch(key.0, options))
-    }
-
-    fn put_if_version(
-        &self,
-        key: Key,
-        value: Value,
-        version: String,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        timeout: Option<Milliseconds>,
-        keep_ttl: bool,
-    ) -> Operation {
-        let options = WriteOptions {
-            keep_ttl,
-            ..writing(None, timeout, ttl, expires_at)
-        };
-        let put = self.bucket.put_if_version(key.0, value.0, version, options);
-        Operation::new(put)
-    }
-
-    fn put_if_absent(
-        &self,
-        key: Key,
-        value: Value,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = writing(None, timeout, ttl, expires_at);
-        Operation::new(self.bucket.put_if_absent(key.0, value.0, options))
-    }
-
-    fn delete_if_version(
-        &self,
-        key: Key,
-        version: String,
-        timeout: Option<Milliseconds>,
-    ) -> Operation {
-        let options = writing(None, timeout, None, None);
-        Operation::new(self.bucket.delete_if_version(key.0, version, options))
-    }
-
-    fn begin_update(
-        &self,
-        key: Key,
-        ttl: Option<Milliseconds>,
-        expires_at: Option<UnixMs>,
-        timeout: Option<Milliseconds>,
-        keep_ttl: bool,
-    ) -> Operation {
-        let options = WriteOptions {
-            keep_ttl,
-            ..writing(None, timeout, ttl, expires_at)
-        };
-        Operation::new(self.bucket.begin_update(key.0, options))
-    }
-
-    fn resolve(&self, key: Key, op_id: &str) -> Operation {
-        Operation::new(self.bucket.resolve(key.0, facade::op_id(op_id)))
-    }
-
     fn multi_get(
         &self,
         keys: Vec<Key>,
@@ -320,10 +114,7 @@ impl Bucket {
         timeout: Option<Milliseconds>,
         stale: bool,
     ) -> Operation {
-        let options = ReadOptions {
-            stale,
-            ..reading(level, timeout)
-        };
+        let options = reading(level, timeout, stale);
         Operation::new(self.bucket.multi_get::<annulet::Entry>(all(keys), options))
     }
 
@@ -350,38 +141,35 @@ impl Bucket {
         Operation::new(self.bucket.multi_delete(all(keys), options))
     }
 
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "each is a keyword argument in Python"
-    )]
-    fn scan(
+    #[pyo3(signature = (name, arguments, /, **options))]
+    fn call<'py>(
         &self,
-        py: Python<'_>,
-        keys_only: bool,
-        prefix: Option<Key>,
-        page_entries: Option<SaturatingInt>,
-        cursor: Option<String>,
-        level: Option<&str>,
-        timeout: Option<Milliseconds>,
-        start_after: Option<Key>,
-        reverse: bool,
-        limit: Option<SaturatingInt>,
-    ) -> PyResult<Scan> {
-        let options = ScanOptions {
-            keys_only,
-            prefix: prefix.map(|prefix| prefix.0),
-            start_after: start_after.map(|key| key.0),
-            reverse,
-            limit: limit.map(|limit| limit.0),
-            page_entries: page_entries.map(|entries| entries.0),
-            cursor,
-            level,
-            timeout_ms: timeout.map(|ms| ms.0),
-        };
-        let scan = self
-            .bucket
-            .scan(options)
-            .map_err(|error| py_error(py, &error))?;
+        name: String,
+        arguments: Option<&Named<'py>>,
+        options: Option<&Named<'py>>,
+    ) -> PyResult<Operation> {
+        let is_lock = name == "lock";
+        let work = self.bucket.call(name, filled(arguments, options)?);
+        Ok(if is_lock {
+            crate::lock::acquire(work)
+        } else {
+            Operation::new(work)
+        })
+    }
+
+    #[pyo3(signature = (arguments, /, **options))]
+    fn begin_fill<'py>(
+        &self,
+        arguments: Option<&Named<'py>>,
+        options: Option<&Named<'py>>,
+    ) -> PyResult<Fill> {
+        Ok(Fill(self.bucket.begin_fill(filled(arguments, options)?)))
+    }
+
+    #[pyo3(signature = (**options))]
+    fn scan(&self, py: Python<'_>, options: Option<&Named<'_>>) -> PyResult<Scan> {
+        let scan = self.bucket.scan(filled(None, options)?);
+        let scan = scan.map_err(|error| py_error(py, &error))?;
         Ok(Scan { scan })
     }
 

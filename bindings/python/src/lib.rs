@@ -9,7 +9,7 @@
 //! - [`log`]: passes the core's events to `logging`
 //! - [`interpreter`]: calls of Python code, and the check for a second interpreter
 //! - [`platform`]: fork detection, and the socket that wakes an event loop
-//! - [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
+//! - [`request`], [`convert`], [`values`], [`errors`]: conversion of arguments, results and errors
 
 /// For Rust's allocations only; the interpreter keeps its own allocator.
 #[global_allocator]
@@ -26,6 +26,7 @@ mod merges;
 mod operation;
 mod platform;
 mod port;
+mod request;
 mod values;
 mod watch;
 

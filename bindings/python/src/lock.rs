@@ -11,15 +11,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// grant. Garbage collection is not enough for that: a traceback, or an event loop that is no
 /// longer running, can keep an undelivered result alive.
 pub(crate) fn acquire(
-    work: impl Future<Output = annulet::Result<facade::Lock>> + Send + 'static,
+    work: impl Future<Output = annulet::Result<facade::Reply>> + Send + 'static,
 ) -> Operation {
     let delivery = Arc::new(Mutex::default());
     let process = facade::process();
     let granted = Arc::clone(&delivery);
     let operation = Operation::new(async move {
-        let lock = work.await?;
-        update(&granted, |delivery| delivery.lock = Some(lock.clone()));
-        Ok(lock)
+        let reply = work.await?;
+        if let facade::Reply::Lock(lock) = &reply {
+            update(&granted, |delivery| delivery.lock = Some(lock.clone()));
+        }
+        Ok(reply)
     });
     operation.with_undo(move || {
         // In a forked child, a thread of the parent may have left the mutex locked.

@@ -12,7 +12,7 @@ from typing import Any
 import annulet
 import annulet.sync
 import pytest
-from annulet._calls import ScanCalls
+from annulet._scan import ScanCalls
 
 
 class Pages:

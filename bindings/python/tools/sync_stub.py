@@ -39,7 +39,11 @@ def generate() -> dict[str, str]:
     """The text of each stub, by file name."""
     asynchronous = (PACKAGE / "__init__.pyi").read_text()
     native = (PACKAGE / "_annulet.pyi").read_text()
-    shared = python_docstrings("_calls.py") | python_docstrings("_watch.py")
+    shared = (
+        python_docstrings("_calls.py")
+        | python_docstrings("_scan.py")
+        | python_docstrings("_watch.py")
+    )
     return {
         "__init__.pyi": documented(asynchronous, shared | python_docstrings("_async.py")),
         "sync.pyi": documented(blocking(asynchronous), shared | python_docstrings("sync.py")),

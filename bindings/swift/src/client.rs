@@ -1,9 +1,9 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::options::{BucketChanges, BucketMoveOptions, BucketOptions, ConnectOptions};
+use crate::request::{Named, Reply, filled};
 use crate::token::Token;
-use crate::values::{BucketMoveStatus, BucketPolicy, Failure};
+use crate::values::Failure;
 use annulet::facade;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ pub(crate) struct Session {
 }
 
 #[uniffi::export]
-async fn connect(token: Arc<Token>, options: ConnectOptions) -> Result<Arc<Client>, Failure> {
+async fn connect(token: Arc<Token>, options: Named) -> Result<Arc<Client>, Failure> {
     facade::collect_logs();
-    let client = token.run(facade::Client::connect(options.into())).await?;
+    let client = token.run(facade::Client::connect(filled(options)?)).await?;
     Ok(Arc::new(Client { client }))
 }
 
@@ -49,64 +49,14 @@ impl Client {
         Ok(Arc::new(Session { session }))
     }
 
-    async fn create_bucket(
+    async fn call(
         &self,
         token: Arc<Token>,
         name: String,
-        options: BucketOptions,
-    ) -> Result<BucketPolicy, Failure> {
-        let create = self.client.create_bucket(name, options.into());
-        Ok(token.run(create).await?.into())
-    }
-
-    async fn set_bucket(
-        &self,
-        token: Arc<Token>,
-        name: String,
-        changes: BucketChanges,
-    ) -> Result<BucketPolicy, Failure> {
-        let set = self.client.set_bucket(name, changes.into());
-        Ok(token.run(set).await?.into())
-    }
-
-    async fn delete_bucket(&self, token: Arc<Token>, name: String) -> Result<(), Failure> {
-        token.run(self.client.delete_bucket(name)).await
-    }
-
-    async fn move_bucket(
-        &self,
-        token: Arc<Token>,
-        name: String,
-        options: BucketMoveOptions,
-    ) -> Result<(), Failure> {
-        let start = self.client.move_bucket(name, options.into());
-        token.run(start).await
-    }
-
-    async fn cancel_bucket_move(&self, token: Arc<Token>, name: String) -> Result<(), Failure> {
-        token.run(self.client.cancel_bucket_move(name)).await
-    }
-
-    async fn bucket_move_status(
-        &self,
-        token: Arc<Token>,
-        name: String,
-    ) -> Result<BucketMoveStatus, Failure> {
-        let status = self.client.bucket_move_status(name);
-        Ok(token.run(status).await?.into())
-    }
-
-    async fn erase_deleted_buckets(&self, token: Arc<Token>) -> Result<(), Failure> {
-        token.run(self.client.erase_deleted_buckets()).await
-    }
-
-    async fn erasure_status(&self, token: Arc<Token>) -> Result<BucketMoveStatus, Failure> {
-        Ok(token.run(self.client.erasure_status()).await?.into())
-    }
-
-    async fn buckets(&self, token: Arc<Token>) -> Result<Vec<BucketPolicy>, Failure> {
-        let buckets = token.run(self.client.buckets()).await?;
-        Ok(buckets.into_iter().map(Into::into).collect())
+        request: Named,
+    ) -> Result<Reply, Failure> {
+        let call = self.client.call(name, filled(request)?);
+        Ok(token.run(call).await?.into())
     }
 
     fn statistics(&self) -> Result<HashMap<String, u64>, Failure> {

@@ -11,7 +11,7 @@
 //! - [`steps`]: multi-step operations
 //! - [`log`]: the core's events
 //! - [`token`][]: cancellation
-//! - [`options`], [`values`]: conversion of options and results
+//! - [`request`], [`options`], [`values`]: conversion of options and results
 
 // UniFFI passes an error by value, and cannot export a box.
 #![allow(clippy::result_large_err)]
@@ -28,6 +28,7 @@ mod lock;
 mod log;
 mod merges;
 mod options;
+mod request;
 mod steps;
 mod token;
 mod values;

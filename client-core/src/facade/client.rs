@@ -1,11 +1,8 @@
 //! The client and session handles of the bindings.
 
 use super::bucket::Bucket;
-use super::options::{
-    BucketChanges, BucketMoveOptions, BucketOptions, BucketPolicy, ConnectOptions,
-};
+use super::connect::ConnectOptions;
 use super::process::{not_ours, process};
-use crate::admin::BucketMoveStatus;
 use crate::client;
 use crate::connect::Prepared;
 use crate::driver::bootstrap::CONNECT_MAX;
@@ -94,126 +91,6 @@ impl Client {
         Ok(Session {
             owned: Arc::new(Owned::new(session)),
         })
-    }
-
-    /// Creates a bucket, see [`crate::Client::create_bucket`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn create_bucket(
-        &self,
-        name: String,
-        options: BucketOptions,
-    ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move {
-            let spec = options.read()?;
-            let client = owned.get()?;
-            let made = client.create_bucket_with(name, &spec).await?;
-            Ok(BucketPolicy::of(made, &client.view()))
-        }
-    }
-
-    /// Changes a bucket, see [`crate::Client::set_bucket_with`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn set_bucket(
-        &self,
-        name: String,
-        changes: BucketChanges,
-    ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move {
-            let changes = changes.read()?;
-            let client = owned.get()?;
-            let set = client.set_bucket_with(&name, &changes).await?;
-            Ok(BucketPolicy::of(set, &client.view()))
-        }
-    }
-
-    /// Deletes a bucket, see [`crate::Client::delete_bucket`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn delete_bucket(&self, name: String) -> impl Future<Output = Result<()>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move { owned.get()?.delete_bucket(&name).await }
-    }
-
-    /// Starts to move a bucket, see [`crate::Client::move_bucket`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn move_bucket(
-        &self,
-        name: String,
-        options: BucketMoveOptions,
-    ) -> impl Future<Output = Result<()>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move {
-            let spec = options.read()?;
-            owned.get()?.move_bucket(&name, &spec).await
-        }
-    }
-
-    /// Cancels a bucket's move, see [`crate::Client::cancel_bucket_move`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn cancel_bucket_move(
-        &self,
-        name: String,
-    ) -> impl Future<Output = Result<()>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move { owned.get()?.cancel_bucket_move(&name).await }
-    }
-
-    /// The progress of a bucket's move, see [`crate::Client::bucket_move_status`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn bucket_move_status(
-        &self,
-        name: String,
-    ) -> impl Future<Output = Result<BucketMoveStatus>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move { owned.get()?.bucket_move_status(&name).await }
-    }
-
-    /// Starts to erase the deleted buckets, see [`crate::Client::erase_deleted_buckets`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn erase_deleted_buckets(&self) -> impl Future<Output = Result<()>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move { owned.get()?.erase_deleted_buckets().await }
-    }
-
-    /// The progress of erasing the deleted buckets, see [`crate::Client::erasure_status`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn erasure_status(
-        &self,
-    ) -> impl Future<Output = Result<BucketMoveStatus>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move { owned.get()?.erasure_status().await }
-    }
-
-    /// The buckets of the cluster, see [`crate::Client::buckets`].
-    ///
-    /// # Errors
-    /// As the linked method.
-    pub fn buckets(&self) -> impl Future<Output = Result<Vec<BucketPolicy>>> + Send + 'static {
-        let owned = Arc::clone(&self.owned);
-        async move {
-            let client = owned.get()?;
-            let buckets = client.buckets().await?;
-            let view = client.view();
-            let policy = |bucket| BucketPolicy::of(bucket, &view);
-            Ok(buckets.into_iter().map(policy).collect())
-        }
     }
 
     /// The client's counters, see [`crate::Client::statistics`].

@@ -1,10 +1,55 @@
-//! Converts the options for connecting from the plain types of the bindings.
+//! The options for connecting, in the plain types of the bindings.
 
-use super::options::{ConnectOptions, duration, parsed, timeout, whole};
+use super::fields::fields;
+use super::options::{duration, parsed, timeout, whole};
 use crate::connect;
 use crate::pem::Pem;
 use annulet_coordinator::Result;
 use std::fmt;
+use std::path::PathBuf;
+
+fields! {
+    /// Options for connecting a client, see [`crate::ConnectOptions`].
+    #[derive(Clone, Default, PartialEq)]
+    pub struct ConnectOptions {
+        /// The profile's file.
+        pub profile: Option<PathBuf> => Path,
+        /// An `annulet://` URL.
+        pub url: Option<String> => Text,
+        /// Some nodes of the cluster, each `host:port`.
+        pub seeds: Option<Vec<String>> => Texts,
+        /// The cluster's CA certificate: a path or PEM text.
+        pub ca: Option<String> => Credential,
+        /// This client's certificate: a path or PEM text.
+        pub cert: Option<String> => Credential,
+        /// Its private key: a path or PEM text.
+        pub key: Option<String> => Credential,
+        /// Pairs of an advertised address and the address to dial instead.
+        pub address_map: Option<Vec<(String, String)>> => Pairs,
+        /// Contact no node until the first call.
+        pub lazy: bool => Flag,
+        /// How long to retry connecting, in milliseconds, 1 to 600,000.
+        pub connect_timeout_ms: Option<f64> => Duration,
+        /// The default timeout of operations, in milliseconds, 1 to 600,000.
+        pub timeout_ms: Option<f64> => Duration,
+        /// The default consistency level of operations.
+        pub level: Option<String> => Text,
+        /// The client's zone, in place of the profile's.
+        pub zone: Option<String> => Text,
+        /// The client's region, in place of the profile's.
+        pub region: Option<String> => Text,
+        /// See [`crate::Config::connections_max`].
+        pub connections_max: Option<i64> => Integer,
+        /// See [`crate::Config::idle_after`], in milliseconds; infinite: never close.
+        pub idle_after_ms: Option<f64> => Duration,
+        /// See [`crate::Config::check_one_in`].
+        pub check_one_in: Option<i64> => Integer,
+        /// See [`crate::Client::with_circuit_breaker`].
+        pub circuit_breaker: bool => Flag,
+        /// See [`crate::ConnectOptions::failover`].
+        pub failover: bool => Flag,
+    }
+}
 
 impl ConnectOptions {
     /// Reads the environment, the profile and the credentials.

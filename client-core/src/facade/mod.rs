@@ -1,6 +1,6 @@
 //! The whole client API in plain types, on which the language bindings are built.
 //!
-//! A binding only translates. It converts its arguments to the flat options here, runs the
+//! A binding only translates. It converts its arguments to the plain types here, runs the
 //! operation with [`begin`], [`spawn`] or [`wait`], and converts the result or error. Levels,
 //! durations and mode names are parsed here, so that all languages accept the same input and report
 //! the same errors. Bindings define no defaults.
@@ -12,7 +12,10 @@
 //!   pass a closure
 //! - [`collect_logs`], [`take_logs`]: the core's events, for the application's log
 //! - [`counter_add`], [`set_of`] and others: values of buckets with a built-in merge
-//! - [`ReadOptions`] and others: options in plain types
+//! - [`Request`], [`Reply`]: the arguments and result of [`Bucket::call`] and [`Client::call`]
+//! - [`Fields`]: fills a [`Request`] or [`ConnectOptions`] by the names of their fields
+//! - [`ReadOptions`], [`WriteOptions`]: options of gets, puts and multi-key calls, which have direct
+//!   paths
 //! - [`begin`], [`spawn`], [`wait`]: run an operation with a callback, as a future, or blocking, on
 //!   the runtime that all clients of a process share
 //! - [`Get`], [`Put`]: [`begin`] with automatic batching
@@ -24,9 +27,11 @@
 
 mod auto_batch;
 mod bucket;
+mod calls;
 mod client;
 mod completions;
 mod connect;
+mod fields;
 mod fill;
 mod lock;
 mod log;
@@ -35,6 +40,7 @@ mod options;
 mod origin;
 pub(crate) mod prefix;
 mod process;
+mod request;
 mod runtime;
 mod steps;
 mod watch;
@@ -47,19 +53,20 @@ pub use crate::{Count, WatchEvent};
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
 pub use auto_batch::{Get, Put};
 pub use bucket::Bucket;
+pub use calls::Reply;
 pub use client::{Client, Session, connect_with};
 pub use completions::Completions;
+pub use connect::ConnectOptions;
+pub use fields::{Field, Fields};
 pub use fill::Fill;
 pub use lock::Lock;
 pub use log::{LogRecord, collect_logs, take_logs};
 pub use merges::{counter_add, counter_total, set_elements, set_of};
-pub use options::{
-    BucketChanges, BucketMoveOptions, BucketOptions, BucketPolicy, ConnectOptions, FillOptions,
-    IncrementOptions, LockOptions, ReadOptions, ScanOptions, WatchOptions, WriteOptions, op_id,
-};
+pub use options::{BucketPolicy, ReadOptions, WatchOptions, WriteOptions};
 pub use origin::Origin;
 pub use prefix::{check_prefix, find_bucket};
 pub use process::{count_forks, forked, process};
+pub use request::Request;
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};
 pub use watch::{Next, NumberedEvent, Watch};

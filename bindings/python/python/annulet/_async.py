@@ -9,9 +9,10 @@ from functools import wraps
 from inspect import isawaitable
 
 from . import _annulet, _calls
-from ._calls import BucketCalls, ClientCalls, LockCalls, ScanCalls, ScanIterator, SessionCalls
+from ._calls import BucketCalls, ClientCalls, LockCalls, SessionCalls
 from ._coroutines import coroutine_methods
 from ._errors import Error
+from ._scan import ScanCalls, ScanIterator
 from ._watch import WatchCalls, WatchEvent
 
 _Operation = _annulet.Operation

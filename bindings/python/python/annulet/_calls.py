@@ -8,11 +8,8 @@ After changing a public docstring, run tools/sync_stub.py --write to copy it int
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Generator, Iterable
 from enum import Enum
-from threading import RLock
-from types import GenericAlias
 from typing import Any
 
 from . import _annulet, _fill
@@ -73,28 +70,39 @@ def connect(
     `Unauthorized` if the certificate is refused.
     """
     return _annulet.connect(
-        url,
-        profile,
-        None if seeds is None else _many(seeds, "seed"),
-        ca,
-        cert,
-        key,
-        None if address_map is None else _pairs(address_map),
-        lazy,
-        connect_timeout,
-        timeout,
-        level,
-        zone,
-        region,
-        connections_max,
-        idle_after,
-        check_one_in,
-        circuit_breaker,
-        failover,
+        url=url,
+        profile=profile,
+        seeds=None if seeds is None else _many(seeds, "seed"),
+        ca=ca,
+        cert=cert,
+        key=key,
+        address_map=None if address_map is None else _pairs(address_map),
+        lazy=lazy,
+        connect_timeout=connect_timeout,
+        timeout=timeout,
+        level=level,
+        zone=zone,
+        region=region,
+        connections_max=connections_max,
+        idle_after=idle_after,
+        check_one_in=check_one_in,
+        circuit_breaker=circuit_breaker,
+        failover=failover,
     )
 
 
-class BucketCalls:
+class _Caller:
+    __slots__ = ()
+
+    _native: Any
+    _run: Any
+
+    def _call(self, name: str, arguments: dict[str, Any], /, **options: Any) -> Any:
+        """Makes a call of the facade. An option that is `None` is unset."""
+        return self._run(self._native.call(name, arguments, **options))
+
+
+class BucketCalls(_Caller):
     """Reads and writes the keys of one bucket.
 
     Keys and values are `str`, which is stored as UTF-8, or bytes-like. A key has 1 to 4,096 bytes,
@@ -146,7 +154,7 @@ class BucketCalls:
         value. That value is not stored: put it with the entry's context to replace the siblings.
         Raises `InvalidInput` in a bucket of another mode.
         """
-        return self._drive(_get_merged(self._native, key, resolve, level, timeout))
+        return self._drive(_get_merged(self._native, key, resolve, level=level, timeout=timeout))
 
     def get_or_compute(
         self,
@@ -172,12 +180,14 @@ class BucketCalls:
             raise TypeError(f"compute must be a function, not {type(compute).__name__}")
         if _fill.is_computing(self._name, key):
             wait = 0
-        fill = self._native.begin_fill(key, ttl, locks, wait, level, timeout)
+        fill = self._native.begin_fill(
+            {"key": key}, ttl=ttl, locks=locks, wait=wait, level=level, timeout=timeout
+        )
         return self._drive(_fill.steps(fill, self._name, key, compute))
 
     def exists(self, key, *, level=None, timeout=None, stale=False):
         """Returns whether a key has an unexpired value, without transferring the value."""
-        return self._run(self._native.exists(key, level, timeout, stale))
+        return self._call("exists", {"key": key}, level=level, timeout=timeout, stale=stale)
 
     def put(self, key, value, *, ttl=None, expires_at=None, context=None, level=None, timeout=None):
         """Stores a value under a key.
@@ -204,14 +214,14 @@ class BucketCalls:
         In a `siblings` bucket, this deletes only the values that `context` covers. Without a
         context, it reads the key first and deletes the values that it finds.
         """
-        return self._run(self._native.delete(key, context, level, timeout))
+        return self._call("delete", {"key": key}, context=context, level=level, timeout=timeout)
 
     def remove(self, key, *, level=None, timeout=None):
         """Deletes a key of a strong bucket, and returns whether it had a value.
 
         Of concurrent callers, one gets `True`. Raises `InvalidInput` in a bucket of another mode.
         """
-        return self._run(self._native.remove(key, level, timeout))
+        return self._call("remove", {"key": key}, level=level, timeout=timeout)
 
     def delete_prefix(self, prefix, *, across_groups=False, level=None, timeout=None):
         """Deletes every key that starts with a non-empty prefix, and returns how many it found.
@@ -219,21 +229,27 @@ class BucketCalls:
         This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
         In a bucket with key groups, a prefix without the separator needs `across_groups`.
         """
-        return self._run(self._native.delete_prefix(prefix, across_groups, level, timeout))
+        return self._call(
+            "delete_prefix",
+            {"prefix": prefix},
+            across_groups=across_groups,
+            level=level,
+            timeout=timeout,
+        )
 
     def delete_group(self, group: Any, *, level: Any = None, timeout: Any = None) -> Any:
         """Deletes one key group like `delete_prefix`, including the key that equals its name.
 
         Raises `InvalidInput` if the name contains the separator, or the bucket has no groups.
         """
-        return self._run(self._native.delete_group(group, level, timeout))
+        return self._call("delete_group", {"group": group}, level=level, timeout=timeout)
 
     def clear(self, *, level=None, timeout=None):
         """Deletes every key of the bucket, and returns how many it found.
 
         This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
         """
-        return self._run(self._native.clear(level, timeout))
+        return self._call("clear", {}, level=level, timeout=timeout)
 
     def increment(self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None):
         """Atomically adds to a counter in a strong bucket, and returns the new value.
@@ -242,14 +258,26 @@ class BucketCalls:
         `Conflict` with `must_exist`. `ttl` and `expires_at` apply only to a new key. Raises
         `InvalidInput` if the value is not such an integer or the result would overflow.
         """
-        return self._run(self._native.increment(key, by, ttl, expires_at, must_exist, timeout))
+        return self._call(
+            "increment",
+            {"key": key, "by": by},
+            ttl=ttl,
+            expires_at=expires_at,
+            must_exist=must_exist,
+            timeout=timeout,
+        )
 
     def increment_detailed(
         self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None
     ):
         """Increments like `increment`, and returns the new value with its expiry time."""
-        return self._run(
-            self._native.increment_detailed(key, by, ttl, expires_at, must_exist, timeout)
+        return self._call(
+            "increment_detailed",
+            {"key": key, "by": by},
+            ttl=ttl,
+            expires_at=expires_at,
+            must_exist=must_exist,
+            timeout=timeout,
         )
 
     def lock(self, name, ttl, *, timeout=None):
@@ -261,7 +289,7 @@ class BucketCalls:
         Raises `Conflict` if the lock is still taken after `timeout`. A timeout of 0 makes one
         attempt, and `math.inf` waits without limit.
         """
-        return self._lock(self._native.lock(name, ttl, timeout))
+        return self._lock(self._native.call("lock", {"key": name, "ttl": ttl}, timeout=timeout))
 
     def touch(self, key, *, ttl=None, expires_at=None, level=None, timeout=None):
         """Changes a value's expiry time. Returns `None` if the key is absent.
@@ -269,7 +297,9 @@ class BucketCalls:
         Without `ttl` or `expires_at`, this applies the bucket's default TTL, and raises
         `InvalidInput` if there is none. A `siblings` bucket refuses it.
         """
-        return self._run(self._native.touch(key, ttl, expires_at, level, timeout))
+        return self._call(
+            "touch", {"key": key}, ttl=ttl, expires_at=expires_at, level=level, timeout=timeout
+        )
 
     def put_if_version(
         self, key, value, version, *, ttl=None, expires_at=None, timeout=None, keep_ttl=False
@@ -279,8 +309,13 @@ class BucketCalls:
         The key keeps its expiry time as in `update`.
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
-        return self._run(
-            self._native.put_if_version(key, value, version, ttl, expires_at, timeout, keep_ttl)
+        return self._call(
+            "put_if_version",
+            {"key": key, "value": value, "version": version},
+            ttl=ttl,
+            expires_at=expires_at,
+            timeout=timeout,
+            keep_ttl=keep_ttl,
         )
 
     def put_if_absent(self, key, value, *, ttl=None, expires_at=None, timeout=None):
@@ -288,14 +323,20 @@ class BucketCalls:
 
         Raises `Conflict`, and changes nothing, if the key has a value.
         """
-        return self._run(self._native.put_if_absent(key, value, ttl, expires_at, timeout))
+        return self._call(
+            "put_if_absent",
+            {"key": key, "value": value},
+            ttl=ttl,
+            expires_at=expires_at,
+            timeout=timeout,
+        )
 
     def delete_if_version(self, key, version, *, timeout=None):
         """Deletes a key of a strong bucket only if it has this version.
 
         Raises `Conflict`, and changes nothing, if the key has another version or is absent.
         """
-        return self._run(self._native.delete_if_version(key, version, timeout))
+        return self._call("delete_if_version", {"key": key, "version": version}, timeout=timeout)
 
     def update(self, key, change, *, ttl=None, expires_at=None, timeout=None, keep_ttl=False):
         """Atomically replaces a value in a strong bucket with the result of `change`.
@@ -309,7 +350,8 @@ class BucketCalls:
 
         Returns `None` if the key was absent and `change` returned `DELETE`.
         """
-        return self._drive(_update(self._native, key, change, ttl, expires_at, timeout, keep_ttl))
+        options = {"ttl": ttl, "expires_at": expires_at, "timeout": timeout, "keep_ttl": keep_ttl}
+        return self._drive(_update(self._native, key, change, **options))
 
     def resolve(self, key, op_id):
         """Determines whether a write with an unknown outcome was applied in a strong bucket.
@@ -320,7 +362,7 @@ class BucketCalls:
         - `("not_applied", None)`: the write never will be applied.
         - `("forgotten", None)`: over 32 other writes, or the bucket's grace period, have passed.
         """
-        return self._run(self._native.resolve(key, op_id))
+        return self._call("resolve", {"key": key, "op_id": op_id})
 
     def multi_get(self, keys, *, level=None, timeout=None, stale=False, raise_on_error=True):
         """Reads many keys, and returns an `Entry` or `None` for each, in order.
@@ -374,7 +416,15 @@ class BucketCalls:
         - `timeout`: applies to each request for part of a page.
         """
         native = self._native.scan(
-            True, prefix, page_entries, cursor, level, timeout, start_after, reverse, limit
+            keys_only=True,
+            prefix=prefix,
+            page_entries=page_entries,
+            cursor=cursor,
+            level=level,
+            timeout=timeout,
+            start_after=start_after,
+            reverse=reverse,
+            limit=limit,
         )
         return self._scan(native, cursor, _key)
 
@@ -392,7 +442,15 @@ class BucketCalls:
     ):
         """Iterates over the bucket's keys and values, with the options of `scan`."""
         native = self._native.scan(
-            False, prefix, page_entries, cursor, level, timeout, start_after, reverse, limit
+            keys_only=False,
+            prefix=prefix,
+            page_entries=page_entries,
+            cursor=cursor,
+            level=level,
+            timeout=timeout,
+            start_after=start_after,
+            reverse=reverse,
+            limit=limit,
         )
         return self._scan(native, cursor, _whole)
 
@@ -474,7 +532,7 @@ class SessionCalls:
         return self._run(self._native.to_bytes())
 
 
-class ClientCalls:
+class ClientCalls(_Caller):
     """A client of one cluster. It is thread-safe; after a fork, connect again in the child."""
 
     __slots__ = ("_native",)
@@ -546,10 +604,25 @@ class ClientCalls:
         `mode`, `durability`, `merge` and `group_by` cannot be changed later. Raises `Conflict` if
         the bucket exists, and `InvalidInput` if the policy is invalid.
         """
-        policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
-        homes = None if regions is None else _many(regions, "region")
-        others = (max_bytes, evict, cache, homes, if_absent, group_by, group_max_bytes)
-        return self._run(self._native.create_bucket(name, *policy, *others))
+        return self._call(
+            "create_bucket",
+            {"name": name},
+            mode=mode,
+            replicas=replicas,
+            durability=durability,
+            read_level=read_level,
+            write_level=write_level,
+            ttl=ttl,
+            merge=merge,
+            grace=grace,
+            max_bytes=max_bytes,
+            evict=evict,
+            cache=cache,
+            regions=_regions(regions),
+            if_absent=if_absent,
+            group_by=group_by,
+            group_max_bytes=group_max_bytes,
+        )
 
     def set_bucket(
         self,
@@ -572,13 +645,23 @@ class ClientCalls:
         that are added later. Raises `InvalidInput` if the bucket does not exist, or if `group_by`
         is not its separator, which cannot change.
         """
-        changes = (read_level, write_level, ttl, grace, max_bytes, evict)
-        homes = None if regions is None else _many(regions, "region")
-        return self._run(self._native.set_bucket(name, *changes, homes, group_by, group_max_bytes))
+        return self._call(
+            "set_bucket",
+            {"name": name},
+            read_level=read_level,
+            write_level=write_level,
+            ttl=ttl,
+            grace=grace,
+            max_bytes=max_bytes,
+            evict=evict,
+            regions=_regions(regions),
+            group_by=group_by,
+            group_max_bytes=group_max_bytes,
+        )
 
     def delete_bucket(self, name):
         """Permanently deletes a bucket and its data. Requires the role `admin`."""
-        return self._run(self._native.delete_bucket(name))
+        return self._call("delete_bucket", {"name": name})
 
     def move_bucket(
         self,
@@ -595,34 +678,35 @@ class ClientCalls:
         The cluster finishes the move in the background: see `bucket_move_status`. Raises `Conflict`
         if another move is in progress, or if the bucket already has these settings.
         """
-        homes = None if regions is None else _many(regions, "region")
-        return self._run(self._native.move_bucket(name, replicas, homes))
+        return self._call(
+            "move_bucket", {"name": name}, replicas=replicas, regions=_regions(regions)
+        )
 
     def cancel_bucket_move(self, name: str) -> Any:
         """Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.
 
         Raises `Conflict` if the bucket has no move to cancel.
         """
-        return self._run(self._native.cancel_bucket_move(name))
+        return self._call("cancel_bucket_move", {"name": name})
 
     def bucket_move_status(self, name: str) -> Any:
         """Returns the progress of a bucket's move. The phase is `done` if there is none."""
-        return self._run(self._native.bucket_move_status(name))
+        return self._call("bucket_move_status", {"name": name})
 
     def erase_deleted_buckets(self) -> Any:
         """Starts to erase all deleted buckets from every node's files. Requires the role `admin`.
 
         Each node rewrites its whole store: see `erasure_status`. Backups are not affected.
         """
-        return self._run(self._native.erase_deleted_buckets())
+        return self._call("erase_deleted_buckets", {})
 
     def erasure_status(self) -> Any:
         """Returns the progress of `erase_deleted_buckets`."""
-        return self._run(self._native.erasure_status())
+        return self._call("erasure_status", {})
 
     def buckets(self):
         """Returns the policy of every bucket in the cluster."""
-        return self._run(self._native.buckets())
+        return self._call("buckets", {})
 
     def statistics(self):
         """Returns this client's counters by name, such as `reads`, `writes` and `errors`."""
@@ -637,83 +721,16 @@ class ClientCalls:
         return self._run(self._native.close())
 
 
-class ScanCalls:
-    """An iteration over a bucket. A new loop resumes where the previous one stopped.
-
-    A scan is not a snapshot. At `quorum` or above, it returns exactly once each key that was
-    written at that level before it began and has not changed since. Keys that are written or
-    deleted meanwhile may or may not appear. At level `one` it can miss keys.
-    """
-
-    __slots__ = ("_after", "_is_over", "_native", "_ready", "_seen", "_show", "_taking")
-
-    __class_getitem__: Any = classmethod(GenericAlias)
-
-    def __init__(self, native: Any, cursor: str | None, show: Any) -> None:
-        self._native = native
-        self._show = show
-        # Fetched entries, each with the cursor at which its page starts.
-        self._ready: deque[tuple[str | None, Any]] = deque()
-        self._after = cursor
-        self._seen = 0
-        self._is_over = False
-        # Reentrant, because a signal handler may continue the scan that it interrupted.
-        self._taking = RLock()
-
-    @property
-    def cursor(self):
-        """The position from which a later scan can resume, in any client.
-
-        That scan repeats the current page from its start. The cursor is `None` both at the start
-        and at the end: see `is_over`. A scan that has reached its `limit` keeps a cursor if more
-        keys may follow.
-        """
-        try:
-            return self._ready[0][0]
-        except IndexError:
-            # The buffer is empty, or another thread has just taken its last entry.
-            return self._after
-
-    @property
-    def is_over(self):
-        """Whether the scan has returned all of its entries."""
-        return self._is_over and not self._ready
-
-    def _next(self):
-        return self._show(self._ready.popleft()[1])
-
-    def _take(self, number: int, entries: Any, cursor: str | None, is_last: bool) -> None:
-        """Buffers a page, unless a concurrent caller has already done so."""
-        with self._taking:
-            if number != self._seen + 1:
-                return
-            self._seen = number
-            self._ready.extend((self._after, entry) for entry in entries)
-            self._after = cursor
-            self._is_over = is_last
-
-
-class ScanIterator:
-    """The iterator of one loop, which releases the scan's prefetched pages when it is dropped.
-
-    That is Python's only sign that a loop was left, and the scan itself may live much longer.
-    """
-
-    __slots__ = ("_scan",)
-
-    def __init__(self, scan: Any) -> None:
-        self._scan = scan
-
-    def __del__(self) -> None:
-        self._scan._native.leave()
-
-
 def _many(keys, noun="key"):
     """Collects an iterable into a list, but rejects a single `str` or bytes-like object."""
     if isinstance(keys, (str, bytes, bytearray, memoryview)):
         kind = type(keys).__name__
         raise TypeError(f"{noun}s must be a list of {noun}s, not {kind}: use [{noun}]")
     return list(keys)
+
+
+def _regions(regions: Any) -> Any:
+    return None if regions is None else _many(regions, "region")
 
 
 def _pairs(given):
@@ -746,8 +763,8 @@ def _raising(operation: Any) -> Generator[Any, list[Any], list[Any]]:
     raise error
 
 
-def _get_merged(native, key, resolve, level, timeout):
-    merging = yield native.begin_merge(key, level, timeout)
+def _get_merged(native, key, resolve, **options):
+    merging = yield native.call("begin_merge", {"key": key}, **options)
     values = merging.unmerged()
     merged = None
     if values is not None:
@@ -755,8 +772,8 @@ def _get_merged(native, key, resolve, level, timeout):
     return merging.finish(merged)
 
 
-def _update(native, key, change, ttl, expires_at, timeout, keep_ttl):
-    update = yield native.begin_update(key, ttl, expires_at, timeout, keep_ttl)
+def _update(native, key, change, **options):
+    update = yield native.call("begin_update", {"key": key}, **options)
     while True:
         entry = yield update.value()
         value = yield change(None if entry is None else entry.value)

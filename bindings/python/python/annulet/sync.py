@@ -25,8 +25,6 @@ from ._calls import (
     BucketCalls,
     ClientCalls,
     LockCalls,
-    ScanCalls,
-    ScanIterator,
     SessionCalls,
 )
 from ._errors import (
@@ -40,6 +38,7 @@ from ._errors import (
     Unauthorized,
     Unavailable,
 )
+from ._scan import ScanCalls, ScanIterator
 from ._watch import WatchCalls, WatchEvent
 
 __all__ = [

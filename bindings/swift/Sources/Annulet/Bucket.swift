@@ -57,12 +57,8 @@ public final class Bucket: Sendable {
         isolation: isolated (any Actor)? = #isolation,
         resolve: ([Data]) async throws -> Data
     ) async throws -> Entry? {
-        let (key, options) = (key.keyBytes, reading(level, timeout, false))
-        try checkFits([key.count])
-        let native = native
-        let merging = try await run {
-            try await native.beginMerge(token: $0, key: key, options: options)
-        }
+        let merging: Merging = try await call(
+            "begin_merge", ["key": key.keyBytes, "level": level, "timeout": timeout])
         var merged: Data?
         if let values = merging.unmerged() {
             let value = try await resolve(values)
@@ -86,12 +82,12 @@ public final class Bucket: Sendable {
         isolation: isolated (any Actor)? = #isolation,
         _ compute: () async throws -> Data
     ) async throws -> Entry {
-        let key = key.keyBytes
-        try checkFits([key.count])
-        let options = FillOptions(
-            ttlMs: ttl?.milliseconds, locks: locks, waitMs: wait?.milliseconds,
-            level: level?.rawValue, timeoutMs: timeout?.milliseconds)
-        let fill = try runSync { try native.beginFill(key: key, options: options) }
+        let request = try arguments(
+            of: [
+                "key": key.keyBytes, "ttl": ttl, "locks": locks, "wait": wait, "level": level,
+                "timeout": timeout,
+            ])
+        let fill = try runSync { try native.beginFill(request: request) }
         defer { fill.leave() }
         if isCached, !Task.isCancelled, let found = fill.hit() { return Entry(found) }
         if let found = try await run({ try await fill.value(token: $0) }) { return Entry(found) }
@@ -104,11 +100,8 @@ public final class Bucket: Sendable {
     public func exists(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil, stale: Bool = false
     ) async throws -> Bool {
-        let (key, options) = (key.keyBytes, reading(level, timeout, stale))
-        try checkFits([key.count])
-        return try await run {
-            try await self.native.exists(token: $0, key: key, options: options)
-        }
+        try await call(
+            "exists", ["key": key.keyBytes, "level": level, "timeout": timeout, "stale": stale])
     }
 
     /// Stores a value under a key.
@@ -144,13 +137,8 @@ public final class Bucket: Sendable {
     public func delete(
         _ key: some Key, context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Written {
-        let key = key.keyBytes
-        try checkFits([key.count, context?.count ?? 0], outcome: .notApplied)
-        let options = writing(level, timeout, context: context)
-        let written = try await run {
-            try await self.native.delete(token: $0, key: key, options: options)
-        }
-        return Written(written)
+        try await write(
+            "delete", ["key": key.keyBytes, "context": context, "level": level, "timeout": timeout])
     }
 
     /// Deletes a key of a strong bucket, and returns whether it had a value. Of concurrent callers,
@@ -159,11 +147,7 @@ public final class Bucket: Sendable {
     public func remove(
         _ key: some Key, level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Bool {
-        let (key, options) = (key.keyBytes, writing(level, timeout))
-        try checkFits([key.count], outcome: .notApplied)
-        return try await run {
-            try await self.native.remove(token: $0, key: key, options: options)
-        }
+        try await write("remove", ["key": key.keyBytes, "level": level, "timeout": timeout])
     }
 
     /// Deletes every key that starts with a non-empty prefix, and returns how many it found.
@@ -175,13 +159,12 @@ public final class Bucket: Sendable {
         _ prefix: some Key, acrossGroups: Bool = false, level: Level? = nil,
         timeout: Duration? = nil
     ) async throws -> Int {
-        let (prefix, options) = (prefix.keyBytes, writing(level, timeout))
-        try checkFits([prefix.count], outcome: .notApplied)
-        let deleted = try await run {
-            try await self.native.deletePrefix(
-                token: $0, prefix: prefix, acrossGroups: acrossGroups, options: options)
-        }
-        return Int(clamping: deleted)
+        try await write(
+            "delete_prefix",
+            [
+                "prefix": prefix.keyBytes, "across_groups": acrossGroups, "level": level,
+                "timeout": timeout,
+            ])
     }
 
     /// Deletes one key group like ``deletePrefix(_:level:timeout:)``, including the key that equals
@@ -193,12 +176,8 @@ public final class Bucket: Sendable {
     public func deleteGroup(
         _ group: some Key, level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Int {
-        let (group, options) = (group.keyBytes, writing(level, timeout))
-        try checkFits([group.count], outcome: .notApplied)
-        let deleted = try await run {
-            try await self.native.deleteGroup(token: $0, group: group, options: options)
-        }
-        return Int(clamping: deleted)
+        try await write(
+            "delete_group", ["group": group.keyBytes, "level": level, "timeout": timeout])
     }
 
     /// Deletes every key of the bucket, like ``deletePrefix(_:level:timeout:)``.
@@ -206,9 +185,7 @@ public final class Bucket: Sendable {
     public func clear(
         level: Level? = nil, timeout: Duration? = nil
     ) async throws -> Int {
-        let options = writing(level, timeout)
-        let deleted = try await run { try await self.native.clear(token: $0, options: options) }
-        return Int(clamping: deleted)
+        try await write("clear", ["level": level, "timeout": timeout])
     }
 
     /// Adds to a counter in a strong bucket, atomically, and returns the new value.
@@ -238,15 +215,12 @@ public final class Bucket: Sendable {
         _ key: some Key, by amount: Int64, ttl: Duration? = nil, expiresAt: Date? = nil,
         timeout: Duration? = nil, mustExist: Bool = false
     ) async throws -> Count {
-        let key = key.keyBytes
-        try checkFits([key.count], outcome: .notApplied)
-        let options = IncrementOptions(
-            ttlMs: ttl?.milliseconds, expiresAtMs: expiresAt?.milliseconds,
-            timeoutMs: timeout?.milliseconds, mustExist: mustExist)
-        let count = try await run {
-            try await self.native.increment(token: $0, key: key, by: amount, options: options)
-        }
-        return Count(value: count.value, expiresAt: count.expiresAtMs.map(Date.init(milliseconds:)))
+        try await write(
+            "increment_detailed",
+            [
+                "key": key.keyBytes, "by": amount, "ttl": ttl, "expires_at": expiresAt,
+                "timeout": timeout, "must_exist": mustExist,
+            ])
     }
 
     /// Acquires a lock in a strong bucket. Locks are not reentrant.
@@ -259,13 +233,7 @@ public final class Bucket: Sendable {
     public func lock(
         _ name: some Key, ttl: Duration, timeout: Duration? = nil
     ) async throws -> Lock {
-        let name = name.keyBytes
-        try checkFits([name.count], outcome: .notApplied)
-        let held = try await run {
-            try await self.native.lock(
-                token: $0, name: name, ttlMs: ttl.milliseconds, timeoutMs: timeout?.milliseconds)
-        }
-        return Lock(held)
+        try await write("lock", ["key": name.keyBytes, "ttl": ttl, "timeout": timeout])
     }
 
     /// Runs `body` while holding a lock, and releases the lock however `body` ends.
@@ -300,12 +268,12 @@ public final class Bucket: Sendable {
         _ key: some Key, ttl: Duration? = nil, expiresAt: Date? = nil, level: Level? = nil,
         timeout: Duration? = nil
     ) async throws -> Written? {
-        let (key, options) = (key.keyBytes, writing(level, timeout, ttl, expiresAt))
-        try checkFits([key.count], outcome: .notApplied)
-        let written = try await run {
-            try await self.native.touch(token: $0, key: key, options: options)
-        }
-        return written.map(Written.init)
+        try await write(
+            "touch",
+            [
+                "key": key.keyBytes, "ttl": ttl, "expires_at": expiresAt, "level": level,
+                "timeout": timeout,
+            ])
     }
 
     /// Stores a value in a strong bucket only if the key has this version (compare-and-set).
@@ -318,13 +286,12 @@ public final class Bucket: Sendable {
         _ key: some Key, _ value: Data, ifVersion version: String, ttl: Duration? = nil,
         expiresAt: Date? = nil, keepTTL: Bool = false, timeout: Duration? = nil
     ) async throws -> Written {
-        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt, keepTTL: keepTTL))
-        try checkFits([key.count, value.count], outcome: .notApplied)
-        let written = try await run {
-            try await self.native.putIfVersion(
-                token: $0, key: key, value: value, version: version, options: options)
-        }
-        return Written(written)
+        try await write(
+            "put_if_version",
+            [
+                "key": key.keyBytes, "value": value, "version": version, "ttl": ttl,
+                "expires_at": expiresAt, "keep_ttl": keepTTL, "timeout": timeout,
+            ])
     }
 
     /// Stores a value in a strong bucket only if the key is absent or has expired.
@@ -335,13 +302,12 @@ public final class Bucket: Sendable {
         _ key: some Key, _ value: Data, ttl: Duration? = nil, expiresAt: Date? = nil,
         timeout: Duration? = nil
     ) async throws -> Written {
-        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt))
-        try checkFits([key.count, value.count], outcome: .notApplied)
-        let written = try await run {
-            try await self.native.putIfAbsent(
-                token: $0, key: key, value: value, options: options)
-        }
-        return Written(written)
+        try await write(
+            "put_if_absent",
+            [
+                "key": key.keyBytes, "value": value, "ttl": ttl, "expires_at": expiresAt,
+                "timeout": timeout,
+            ])
     }
 
     /// Deletes a key of a strong bucket only if it has this version.
@@ -351,13 +317,8 @@ public final class Bucket: Sendable {
     public func deleteIfVersion(
         _ key: some Key, _ version: String, timeout: Duration? = nil
     ) async throws -> Written {
-        let (key, options) = (key.keyBytes, writing(nil, timeout))
-        try checkFits([key.count], outcome: .notApplied)
-        let written = try await run {
-            try await self.native.deleteIfVersion(
-                token: $0, key: key, version: version, options: options)
-        }
-        return Written(written)
+        try await write(
+            "delete_if_version", ["key": key.keyBytes, "version": version, "timeout": timeout])
     }
 
     /// Atomically replaces a value in a strong bucket with the result of `change`.
@@ -383,12 +344,12 @@ public final class Bucket: Sendable {
         timeout: Duration? = nil, isolation: isolated (any Actor)? = #isolation,
         _ change: (Data?) async throws -> Data?
     ) async throws -> Written? {
-        let (key, options) = (key.keyBytes, writing(nil, timeout, ttl, expiresAt, keepTTL: keepTTL))
-        try checkFits([key.count], outcome: .notApplied)
-        let native = native
-        let update = try await run {
-            try await native.beginUpdate(token: $0, key: key, options: options)
-        }
+        let update: Update = try await write(
+            "begin_update",
+            [
+                "key": key.keyBytes, "ttl": ttl, "expires_at": expiresAt, "keep_ttl": keepTTL,
+                "timeout": timeout,
+            ])
         while true {
             let found = try await run { try await update.value(token: $0) }
             let next = try await change(found?.value)
@@ -406,12 +367,7 @@ public final class Bucket: Sendable {
     ///   - key: The key.
     ///   - operationID: The ``AnnuletError/operationID`` of the write's error.
     public func resolve(_ key: some Key, operationID: String) async throws -> Resolution {
-        let key = key.keyBytes
-        try checkFits([key.count])
-        let resolved = try await run {
-            try await self.native.resolve(token: $0, key: key, opId: operationID)
-        }
-        return Resolution(resolved)
+        try await call("resolve", ["key": key.keyBytes, "op_id": operationID])
     }
 
     /// Reads many keys, and returns an entry, `nil` or an error for each, in order.
@@ -504,7 +460,7 @@ public final class Bucket: Sendable {
     ) -> Scan<Data> {
         let options = scanning(
             true, prefix, startAfter, reverse, limit, pageEntries, cursor, level, timeout)
-        return Scan(native, options) { $0.key }
+        return Scan(native, options, cursor: cursor) { $0.key }
     }
 
     /// Iterates over the bucket's keys and values, like
@@ -516,7 +472,7 @@ public final class Bucket: Sendable {
     ) -> Scan<ScanEntry> {
         let options = scanning(
             false, prefix, startAfter, reverse, limit, pageEntries, cursor, level, timeout)
-        return Scan(native, options) { ScanEntry($0) }
+        return Scan(native, options, cursor: cursor) { ScanEntry($0) }
     }
 
     /// Returns a handle of this bucket with a new near cache. Create it once and keep it.
@@ -541,6 +497,21 @@ public final class Bucket: Sendable {
     public func watch(_ key: some Key, level: Level? = nil) -> Watch {
         Watch(native, key: key.keyBytes, level: level)
     }
+
+    /// Makes a call of the facade. A request that is too large fails with `outcome`.
+    private func call<Value>(
+        _ name: String, _ request: Request, outcome: AnnuletError.Outcome? = nil
+    ) async throws -> Value {
+        let request = try arguments(of: request, outcome: outcome)
+        let reply = try await run {
+            try await self.native.call(token: $0, name: name, request: request)
+        }
+        return try reply.result()
+    }
+
+    private func write<Value>(_ name: String, _ request: Request) async throws -> Value {
+        try await call(name, request, outcome: .notApplied)
+    }
 }
 
 private func reading(_ level: Level?, _ timeout: Duration?, _ stale: Bool) -> ReadOptions {
@@ -549,23 +520,25 @@ private func reading(_ level: Level?, _ timeout: Duration?, _ stale: Bool) -> Re
 
 private func writing(
     _ level: Level?, _ timeout: Duration?, _ ttl: Duration? = nil, _ expiresAt: Date? = nil,
-    context: Data? = nil, keepTTL: Bool = false
+    context: Data? = nil
 ) -> WriteOptions {
     WriteOptions(
         level: level?.rawValue, timeoutMs: timeout?.milliseconds, ttlMs: ttl?.milliseconds,
-        expiresAtMs: expiresAt?.milliseconds, context: context, keepTtl: keepTTL)
+        expiresAtMs: expiresAt?.milliseconds, context: context)
 }
 
 private func scanning(
     _ keysOnly: Bool, _ prefix: (any Key)?, _ startAfter: (any Key)?, _ reverse: Bool,
     _ limit: Int?, _ pageEntries: Int?, _ cursor: String?, _ level: Level?, _ timeout: Duration?
-) -> ScanOptions {
-    ScanOptions(
-        keysOnly: keysOnly, pageEntries: pageEntries.map(Int64.init), cursor: cursor,
-        level: level?.rawValue, timeoutMs: timeout?.milliseconds,
+) -> [String: Argument] {
+    let request: Request = [
+        "keys_only": keysOnly, "page_entries": pageEntries, "cursor": cursor, "level": level,
+        "timeout": timeout, "reverse": reverse, "limit": limit,
         // A truncated key is still refused as too long, but fits through the FFI.
-        prefix: prefix?.keyBytes.prefix(1 << 30), startAfter: startAfter?.keyBytes.prefix(1 << 30),
-        reverse: reverse, limit: limit.map(Int64.init))
+        "prefix": prefix?.keyBytes.prefix(1 << 29),
+        "start_after": startAfter?.keyBytes.prefix(1 << 29),
+    ]
+    return request.compactMapValues { $0?.argument }
 }
 
 private func results(

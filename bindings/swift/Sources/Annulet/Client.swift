@@ -45,13 +45,14 @@ public func connect(
     lazy: Bool = false, connectTimeout: Duration? = nil, circuitBreaker: Bool = false,
     failover: Bool = false
 ) async throws -> Client {
-    let options = ConnectOptions(
-        profile: profile, timeoutMs: timeout?.milliseconds, level: level?.rawValue, zone: zone,
-        region: region, connectionsMax: connectionsMax.map(Int64.init),
-        idleAfterMs: idleAfter?.milliseconds, checkOneIn: checkOneIn.map(Int64.init), url: url,
-        seeds: seeds, ca: ca, cert: cert, key: key, addressMap: addressMap, isLazy: lazy,
-        connectTimeoutMs: connectTimeout?.milliseconds, circuitBreaker: circuitBreaker,
-        failover: failover)
+    let options = try arguments(
+        of: [
+            "profile": profile, "timeout": timeout, "level": level, "zone": zone, "region": region,
+            "connections_max": connectionsMax, "idle_after": idleAfter, "check_one_in": checkOneIn,
+            "url": url, "seeds": seeds, "ca": ca, "cert": cert, "key": key,
+            "address_map": addressMap, "lazy": lazy, "connect_timeout": connectTimeout,
+            "circuit_breaker": circuitBreaker, "failover": failover,
+        ])
     return Client(try await run { try await AnnuletCore.connect(token: $0, options: options) })
 }
 
@@ -121,17 +122,15 @@ public final class Client: Sendable {
         cache: Int? = nil, regions: [String]? = nil, ifAbsent: Bool = false,
         groupBy: String? = nil, groupMaxBytes: Int? = nil
     ) async throws -> BucketPolicy {
-        let options = BucketOptions(
-            mode: mode?.rawValue, replicas: replicas.map(Int64.init),
-            durability: durability?.rawValue, readLevel: readLevel?.rawValue,
-            writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
-            graceMs: grace?.milliseconds, maxBytes: maxBytes.map { Double($0) }, evict: evict,
-            cache: cache.map { Double($0) }, regions: regions, ifAbsent: ifAbsent, groupBy: groupBy,
-            groupMaxBytes: groupMaxBytes.map { Double($0) })
-        let made = try await run {
-            try await self.native.createBucket(token: $0, name: name, options: options)
-        }
-        return BucketPolicy(made)
+        try await call(
+            "create_bucket",
+            [
+                "name": name, "mode": mode?.rawValue, "replicas": replicas,
+                "durability": durability?.rawValue, "read_level": readLevel,
+                "write_level": writeLevel, "ttl": ttl, "merge": merge?.rawValue, "grace": grace,
+                "max_bytes": maxBytes, "evict": evict, "cache": cache, "regions": regions,
+                "if_absent": ifAbsent, "group_by": groupBy, "group_max_bytes": groupMaxBytes,
+            ])
     }
 
     /// Changes the given settings of a bucket. Requires the role `admin`.
@@ -147,20 +146,19 @@ public final class Client: Sendable {
         grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil, regions: [String]? = nil,
         groupBy: String? = nil, groupMaxBytes: Int? = nil
     ) async throws -> BucketPolicy {
-        let changes = BucketChanges(
-            readLevel: readLevel?.rawValue, writeLevel: writeLevel?.rawValue,
-            ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds,
-            maxBytes: maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }, evict: evict,
-            regions: regions, groupBy: groupBy, groupMaxBytes: groupMaxBytes.map { Double($0) })
-        let set = try await run {
-            try await self.native.setBucket(token: $0, name: name, changes: changes)
-        }
-        return BucketPolicy(set)
+        let limit = maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }
+        return try await call(
+            "set_bucket",
+            [
+                "name": name, "read_level": readLevel, "write_level": writeLevel, "ttl": ttl,
+                "grace": grace, "max_bytes": limit, "evict": evict, "regions": regions,
+                "group_by": groupBy, "group_max_bytes": groupMaxBytes,
+            ])
     }
 
     /// Permanently deletes a bucket and its data. Requires the role `admin`.
     public func deleteBucket(_ name: String) async throws {
-        try await run { try await self.native.deleteBucket(token: $0, name: name) }
+        try await call("delete_bucket", ["name": name]) as Void
     }
 
     /// Starts to move a bucket, which stays usable meanwhile. Requires the role `admin`.
@@ -176,39 +174,37 @@ public final class Client: Sendable {
     public func moveBucket(
         _ name: String, replicas: Int? = nil, regions: [String]? = nil
     ) async throws {
-        let options = BucketMoveOptions(replicas: replicas.map(Int64.init), regions: regions)
-        try await run { try await self.native.moveBucket(token: $0, name: name, options: options) }
+        try await call(
+            "move_bucket", ["name": name, "replicas": replicas, "regions": regions]) as Void
     }
 
     /// Cancels a bucket's move, and moves its partitions back. Requires the role `admin`.
     ///
     /// - Throws: ``AnnuletError`` of kind `conflict` if the bucket has no move to cancel.
     public func cancelBucketMove(_ name: String) async throws {
-        try await run { try await self.native.cancelBucketMove(token: $0, name: name) }
+        try await call("cancel_bucket_move", ["name": name]) as Void
     }
 
     /// Returns the progress of a bucket's move. The phase is `done` if there is none.
     public func bucketMoveStatus(_ name: String) async throws -> BucketMoveStatus {
-        let status = try await run { try await self.native.bucketMoveStatus(token: $0, name: name) }
-        return BucketMoveStatus(status)
+        try await call("bucket_move_status", ["name": name])
     }
 
     /// Starts to erase all deleted buckets from every node's files. Requires the role `admin`.
     ///
     /// Each node rewrites its whole store: see ``erasureStatus()``. Backups are not affected.
     public func eraseDeletedBuckets() async throws {
-        try await run { try await self.native.eraseDeletedBuckets(token: $0) }
+        try await call("erase_deleted_buckets", [:]) as Void
     }
 
     /// Returns the progress of ``eraseDeletedBuckets()``.
     public func erasureStatus() async throws -> BucketMoveStatus {
-        let status = try await run { try await self.native.erasureStatus(token: $0) }
-        return BucketMoveStatus(status)
+        try await call("erasure_status", [:])
     }
 
     /// Returns the policy of every bucket in the cluster.
     public func buckets() async throws -> [BucketPolicy] {
-        try await run { try await self.native.buckets(token: $0) }.map(BucketPolicy.init)
+        try await call("buckets", [:])
     }
 
     /// Returns this client's counters by name, such as `reads`, `writes` and `errors`.
@@ -223,6 +219,15 @@ public final class Client: Sendable {
     public func shutdown() async {
         // The caller could do nothing about a failure here.
         _ = try? await native.shutdown(token: Token())
+    }
+
+    /// Makes a call of the facade.
+    private func call<Value>(_ name: String, _ request: Request) async throws -> Value {
+        let request = try arguments(of: request)
+        let reply = try await run {
+            try await self.native.call(token: $0, name: name, request: request)
+        }
+        return try reply.result()
     }
 }
 

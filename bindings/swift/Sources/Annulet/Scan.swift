@@ -29,12 +29,12 @@ public final class Scan<Element: Sendable>: AsyncSequence, Sendable {
     private let pages: Locked<Pages>
 
     init(
-        _ bucket: AnnuletCore.Bucket, _ options: ScanOptions,
+        _ bucket: AnnuletCore.Bucket, _ request: [String: Argument], cursor: String?,
         show: @escaping @Sendable (AnnuletCore.ScanEntry) -> Element
     ) {
         // Invalid options are reported by the first `next`.
-        native = Result { try runSync { try bucket.scan(options: options) } }
-        pages = Locked(Pages(after: options.cursor))
+        native = Result { try runSync { try bucket.scan(request: request) } }
+        pages = Locked(Pages(after: cursor))
         self.show = show
     }
 

@@ -116,7 +116,10 @@ const STEPS: [(&str, &str); 3] = [
 const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
 /// Options that do not apply to a method. Strong buckets take no level, other modes no `stale`, and
 /// a delete no expiry. Only puts and deletes of siblings take a context.
-const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 13] = [
+const INAPPLICABLE_OPTIONS: [(&str, &[&str]); 15] = [
+    // These two are arguments.
+    ("lock", &["ttl_ms"]),
+    ("resolve", &["op_id"]),
     ("clear", &["ttl_ms", "expires_at_ms", "context"]),
     ("delete_group", &["ttl_ms", "expires_at_ms", "context"]),
     ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
@@ -244,8 +247,8 @@ fn read(path: &str) -> String {
 struct Method {
     class: String,
     name: String,
-    /// The struct of its options, if it takes any.
-    options: Option<String>,
+    /// The options that it reads.
+    options: Vec<String>,
 }
 
 impl Method {
@@ -261,10 +264,10 @@ impl Method {
             .iter()
             .find(|(method, _)| *method == self.name);
         let meaningless = meaningless.map_or(&[][..], |(_, options)| options);
-        let options = self.options.iter().flat_map(|options| fields(options));
+        let options = self.options.iter().cloned();
         let meant = options.filter(|option| !meaningless.contains(&option.as_str()));
         let keeps_ttl = KEEPING_TTL.contains(&self.name.as_str());
-        // The facade takes this option as an argument.
+        // The call reads this option itself.
         let own = (self.name == "delete_prefix").then(|| "across_groups".to_owned());
         meant
             .filter(|option| option != "keep_ttl" || keeps_ttl)
@@ -286,17 +289,47 @@ fn methods() -> Vec<Method> {
                 };
                 let signature = rest.split(" {\n").next().unwrap_or_default();
                 let words = signature.split([' ', ',', '(', ')', '<', '>', ':', '\n']);
-                let is_options =
-                    |word: &&str| word.ends_with("Options") || *word == "BucketChanges";
+                let options = words.clone().find(|word| word.ends_with("Options"));
+                let body = rest.split("\n    }\n").next().unwrap_or_default();
                 methods.push(Method {
                     class: class.to_owned(),
                     name: rest.split(['(', '<']).next().unwrap_or_default().to_owned(),
-                    options: words.clone().find(is_options).map(str::to_owned),
+                    options: options.map_or_else(|| options_read_in(body), fields),
                 });
             }
         }
     }
+    let calls = read("client-core/src/facade/calls.rs");
+    for class in ["Bucket", "Client"] {
+        let function = format!("\nasync fn call_{}(", class.to_lowercase());
+        let (_, rest) = calls.split_once(&function).expect("the dispatch of calls");
+        let body = rest.split("\n}\n").next().unwrap_or_default();
+        methods.extend(body.split("\n        \"").skip(1).map(|arm| Method {
+            class: class.to_owned(),
+            name: arm.split('"').next().unwrap_or_default().to_owned(),
+            options: options_read_in(arm),
+        }));
+    }
     methods
+}
+
+/// The fields that the conversions of a `Request` read, of those that this code calls.
+fn options_read_in(code: &str) -> Vec<String> {
+    let text = read("client-core/src/facade/request.rs");
+    let conversions = text.split("\n    pub(super) fn ").skip(1);
+    let is_called = |conversion: &&str| {
+        let name = conversion.split('(').next().unwrap_or_default();
+        code.contains(&format!("request.{name}()"))
+    };
+    let mut options = BTreeSet::new();
+    for conversion in conversions.filter(is_called) {
+        let body = conversion.split("\n    }\n").next().unwrap_or_default();
+        let body: String = body.split_whitespace().collect();
+        let is_end = |letter: char| letter != '_' && !letter.is_alphanumeric();
+        let field = |rest: &str| rest.split(is_end).next().map(str::to_owned);
+        options.extend(body.split("self.").skip(1).filter_map(field));
+    }
+    Vec::from_iter(options)
 }
 
 /// The façade's free functions, which operate on plain types.
@@ -309,7 +342,10 @@ fn functions() -> Vec<String> {
 
 /// The fields of one of the façade's structs.
 fn fields(name: &str) -> Vec<String> {
-    fields_in("client-core/src/facade/options.rs", name)
+    match name {
+        "ConnectOptions" => fields_in("client-core/src/facade/connect.rs", name),
+        _ => fields_in("client-core/src/facade/options.rs", name),
+    }
 }
 
 /// The fields of a struct of this file.
@@ -495,6 +531,7 @@ fn every_language_has_every_method_option_and_kind_of_error() {
         }
     }
     assert!(lacking.is_empty(), "{}", lacking.join("\n"));
+    eprintln!("CHECKED {checked}");
     assert!(checked > 237, "{checked}");
 }
 

@@ -1,16 +1,13 @@
 //! Runs the cases through the façade that all bindings wrap.
 
 mod caching;
-mod moves;
-mod primitives;
+mod calls;
 
 use super::shown::{Item, Items, Shown, bytes, expect, short};
 use super::{Fixture, cases};
-use annulet::facade::{
-    self, Bucket, BucketChanges, BucketOptions, Client, Committed, ConnectOptions, ReadOptions,
-    ScanOptions, Session, WriteOptions,
-};
-use annulet::{Entry, Error, ErrorKind, Result, ScanEntry};
+use annulet::facade::{self, Bucket, Client, ConnectOptions, ReadOptions};
+use annulet::facade::{Request, Session, WriteOptions};
+use annulet::{Error, ErrorKind, Result, ScanEntry};
 use bytes::Bytes;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -156,56 +153,42 @@ impl Runner<'_> {
                 server.signal(0, text(step, "signal").unwrap_or_default());
                 Ok(Shown::None)
             }
-            "create_bucket" | "set_bucket" | "delete_bucket" | "buckets" => self.policy(step),
-            "move_bucket" | "cancel_bucket_move" | "erase_deleted_buckets" => self.moves(step),
+            call @ ("create_bucket"
+            | "set_bucket"
+            | "delete_bucket"
+            | "buckets"
+            | "move_bucket"
+            | "cancel_bucket_move"
+            | "erase_deleted_buckets") => {
+                let reply = wait(self.client(step)?.call(call.into(), self.filled(step)))?;
+                self.reply(step, reply)
+            }
             "bucket_move_status" | "erasure_status" => self.move_status(step),
             "scan" => self.scan(step),
             "multi_get" | "multi_put" | "multi_delete" => self.multi(step),
-            "get" | "exists" | "get_merged" => self.read(step),
-            "increment" | "increment_detailed" => self.increment(step),
-            "lock" | "is_held" | "release" => self.lock(step),
-            "delete_prefix" | "delete_group" | "clear" => self.delete_many(step),
+            "get" => shown(
+                self.bucket(step)?
+                    .get(self.key(step, &step["key"]), reading(step)),
+            ),
+            "put" => {
+                let key = self.key(step, &step["key"]);
+                let value = self.stored(step, "value").unwrap_or_default();
+                shown(self.bucket(step)?.put(key, value, self.writing(step)))
+            }
+            "get_merged" => self.call("begin_merge", step),
+            "update" => self.call("begin_update", step),
+            "is_held" => Ok(self.locks[&self.name(step, "lock")].is_held().into()),
+            "release" => shown(self.locks[&self.name(step, "lock")].release()),
             "put_json" | "get_text" | "get_json" => self.encoded(step),
             "get_or_compute" => self.fill(step),
             "cached" => self.cached(step),
             "watch" | "next" | "close_watch" => self.watch(step),
-            _ => self.write(step),
+            call => self.call(call, step),
         }
     }
 
     fn connect(&mut self, step: &Value) -> Done {
-        let settings = self.fixture.settings();
-        let expand = |written: &Value| {
-            let text = written.as_str().unwrap_or_default().to_owned();
-            settings.iter().fold(text, |text, (name, value)| {
-                text.replace(&format!("{{{name}}}"), value)
-            })
-        };
-        let owned = |name| step.get(name).map(expand);
-        let list = |name| step.get(name).and_then(Value::as_array);
-        let pair = |pair: &Value| (expand(&pair[0]), expand(&pair[1]));
-        let whole = |name| step.get(name).and_then(Value::as_i64);
-        let options = ConnectOptions {
-            url: owned("url"),
-            seeds: list("seeds").map(|seeds| seeds.iter().map(expand).collect()),
-            ca: owned("ca"),
-            cert: owned("cert"),
-            key: owned("key"),
-            address_map: list("address_map").map(|map| map.iter().map(pair).collect()),
-            lazy: flag(step, "lazy"),
-            connect_timeout_ms: float(step, "connect_timeout_ms"),
-            profile: text(step, "profile").map(|name| self.fixture.profile(name)),
-            timeout_ms: float(step, "timeout_ms"),
-            level: owned("level"),
-            zone: owned("zone"),
-            region: owned("region"),
-            connections_max: whole("connections_max"),
-            idle_after_ms: float(step, "idle_after_ms"),
-            check_one_in: whole("check_one_in"),
-            circuit_breaker: flag(step, "circuit_breaker"),
-            failover: flag(step, "failover"),
-        };
-        let client = wait(Client::connect(options))?;
+        let client = wait(Client::connect(self.filled(step)))?;
         let name = text(step, "client").unwrap_or_default().to_owned();
         self.clients.insert(name, client);
         Ok(Shown::None)
@@ -348,45 +331,6 @@ impl Runner<'_> {
         }
     }
 
-    fn read(&mut self, step: &Value) -> Done {
-        let bucket = self.bucket(step)?;
-        let options = reading(step);
-        let key = self.key(step, &step["key"]);
-        match text(step, "do").unwrap_or_default() {
-            "get" => shown(bucket.get(key, options)),
-            "exists" => shown(bucket.exists(key, options)),
-            _ => {
-                let merging = wait(bucket.begin_merge(key, options))?;
-                let join = text(step, "join").unwrap_or_default().as_bytes();
-                let merged = merging.unmerged().map(|values| values.join(join).into());
-                Ok(merging.finish(merged)?.into())
-            }
-        }
-    }
-
-    fn write(&mut self, step: &Value) -> Done {
-        let bucket = self.bucket(step)?;
-        let options = self.writing(step);
-        let key = self.key(step, &step["key"]);
-        let value = self.stored(step, "value").unwrap_or_default();
-        let version = self.resolve_text(step, "version").unwrap_or_default();
-        match text(step, "do").unwrap_or_default() {
-            "put" => shown(bucket.put(key, value, options)),
-            "delete" => shown(bucket.delete(key, options)),
-            "remove" => shown(bucket.remove(key, options)),
-            "touch" => shown(bucket.touch(key, options)),
-            "put_if_version" => shown(bucket.put_if_version(key, value, version, options)),
-            "put_if_absent" => shown(bucket.put_if_absent(key, value, options)),
-            "delete_if_version" => shown(bucket.delete_if_version(key, version, options)),
-            "update" => update(&bucket, key, step, options),
-            "resolve" => {
-                let op_id = self.resolve_text(step, "op_id").unwrap_or_default();
-                shown(bucket.resolve(key, facade::op_id(&op_id)))
-            }
-            other => panic!("no step `{other}`"),
-        }
-    }
-
     fn multi(&mut self, step: &Value) -> Done {
         let bucket = self.bucket(step)?;
         match text(step, "do").unwrap_or_default() {
@@ -400,16 +344,9 @@ impl Runner<'_> {
 
     fn scan(&mut self, step: &Value) -> Done {
         let bucket = self.bucket(step)?;
-        let scan = bucket.scan(ScanOptions {
+        let scan = bucket.scan(Request {
             keys_only: !flag(step, "values"),
-            page_entries: step["page_entries"].as_i64(),
-            cursor: self.resolve_text(step, "cursor"),
-            level: text(step, "level"),
-            timeout_ms: float(step, "timeout_ms"),
-            prefix: step.get("prefix").map(|prefix| self.key(step, prefix)),
-            start_after: step.get("start_after").map(|key| self.key(step, key)),
-            reverse: flag(step, "reverse"),
-            limit: step["limit"].as_i64(),
+            ..self.filled(step)
         })?;
         let pages = step["pages"].as_u64().unwrap_or(u64::MAX);
         let mut found = Vec::new();
@@ -450,66 +387,6 @@ impl Runner<'_> {
             ("unmerged", Item::Number(unmerged as u64)),
         ])))
     }
-
-    fn policy(&mut self, step: &Value) -> Done {
-        let client = self.client(step)?;
-        let name = self.name(step, "name");
-        let owned = |name| text(step, name).map(str::to_owned);
-        let regions = serde_json::from_value(step["regions"].clone()).ok();
-        match text(step, "do").unwrap_or_default() {
-            "create_bucket" => {
-                let options = BucketOptions {
-                    mode: owned("mode"),
-                    replicas: step["replicas"].as_i64(),
-                    durability: owned("durability"),
-                    read_level: owned("read_level"),
-                    write_level: owned("write_level"),
-                    ttl_ms: float(step, "ttl_ms"),
-                    merge: owned("merge"),
-                    grace_ms: float(step, "grace_ms"),
-                    max_bytes: float(step, "max_bytes"),
-                    evict: step["evict"].as_bool(),
-                    group_by: owned("group_by"),
-                    group_max_bytes: float(step, "group_max_bytes"),
-                    cache: float(step, "cache"),
-                    if_absent: flag(step, "if_absent"),
-                    regions,
-                };
-                self.policy_shown(step, wait(client.create_bucket(name, options))?)
-            }
-            "set_bucket" => {
-                let changes = BucketChanges {
-                    read_level: owned("read_level"),
-                    write_level: owned("write_level"),
-                    ttl_ms: float(step, "ttl_ms"),
-                    grace_ms: float(step, "grace_ms"),
-                    max_bytes: float(step, "max_bytes"),
-                    evict: step["evict"].as_bool(),
-                    group_by: owned("group_by"),
-                    group_max_bytes: float(step, "group_max_bytes"),
-                    regions,
-                };
-                self.policy_shown(step, wait(client.set_bucket(name, changes))?)
-            }
-            "delete_bucket" => shown(client.delete_bucket(name)),
-            _ => {
-                let buckets = wait(client.buckets())?;
-                let name = self.name(&step["lists"], "name");
-                let found = buckets.into_iter().find(|bucket| bucket.name == name);
-                match found {
-                    Some(bucket) => self.policy_shown(&step["lists"], bucket),
-                    None => Err(Error::new(ErrorKind::Internal, "it is not listed")),
-                }
-            }
-        }
-    }
-
-    /// A bucket's policy, under the name that the case uses.
-    fn policy_shown(&self, step: &Value, bucket: facade::BucketPolicy) -> Done {
-        assert_eq!(bucket.name, self.name(step, "name"));
-        let name = text(step, "name").unwrap_or_default().to_owned();
-        Ok(facade::BucketPolicy { name, ..bucket }.into())
-    }
 }
 
 fn reading(step: &Value) -> ReadOptions<'_> {
@@ -527,19 +404,6 @@ fn elements(written: &Value) -> Vec<Bytes> {
     }
     let elements = written.as_array().expect("a list of elements");
     elements.iter().filter_map(bytes).collect()
-}
-
-/// Appends to a value, or removes it.
-fn update(bucket: &Bucket, key: Bytes, step: &Value, options: WriteOptions<'_>) -> Done {
-    let update = wait(bucket.begin_update(key, options))?;
-    loop {
-        let found: Option<Entry> = wait(update.value())?;
-        let found = found.map(|entry| entry.value).unwrap_or_default();
-        let next = text(step, "append").map(|more| [&found[..], more.as_bytes()].concat().into());
-        if let Committed::Done(written) = wait(update.commit(next))? {
-            return Ok(written.into());
-        }
-    }
 }
 
 fn text<'a>(step: &'a Value, field: &str) -> Option<&'a str> {

@@ -3,26 +3,22 @@
 use super::{Done, Runner, flag, float, text, wait};
 use crate::conformance::shown::{Item, Items, Shown};
 use annulet::WatchEvent;
-use annulet::facade::{FillOptions, Watch, WatchOptions, WriteOptions};
+use annulet::facade::{Request, Watch, WatchOptions};
 use serde_json::Value;
 
 impl Runner<'_> {
     pub(super) fn fill(&mut self, step: &Value) -> Done {
         let bucket = self.bucket(step)?;
-        let key = self.key(step, &step["key"]);
-        let options = FillOptions {
-            ttl_ms: float(step, "ttl_ms"),
-            locks: text(step, "locks").map(Into::into),
-            wait_ms: float(step, "wait_ms"),
-            level: text(step, "level").map(Into::into),
-            timeout_ms: float(step, "timeout_ms"),
-        };
-        let fill = bucket.begin_fill(key.clone(), options);
+        let fill = bucket.begin_fill(self.filled(step));
         if let found @ Some(_) = wait(fill.value())? {
             return Ok(found.into());
         }
         if flag(step, "deletes") {
-            wait(bucket.delete(key, WriteOptions::default()))?;
+            let request = Request {
+                key: Some(self.key(step, &step["key"])),
+                ..Request::default()
+            };
+            wait(bucket.call("delete".into(), request))?;
         }
         let value = self.stored(step, "computes").expect("a value");
         Ok(Some(wait(fill.commit(value))?).into())
