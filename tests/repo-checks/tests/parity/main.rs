@@ -531,8 +531,7 @@ fn every_language_has_every_method_option_and_kind_of_error() {
         }
     }
     assert!(lacking.is_empty(), "{}", lacking.join("\n"));
-    eprintln!("CHECKED {checked}");
-    assert!(checked > 237, "{checked}");
+    assert!(checked > 500, "{checked}");
 }
 
 #[test]

@@ -37,6 +37,9 @@ impl Scenario {
     /// moves.
     pub(crate) fn add_bucket_moves(&mut self, rng: &mut ChaCha8Rng) {
         self.moves_buckets = true;
+        if let Some(Level::Explicit { .. }) = self.only_level {
+            self.only_level = Some(Level::Quorum);
+        }
         if self.regions == 1 && rng.random_bool(0.4) {
             return self.shrink_buckets(rng);
         }

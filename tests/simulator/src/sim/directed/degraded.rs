@@ -55,6 +55,9 @@ pub fn measure(
         Options::default(),
     );
     stage.wait(200)?;
+    // Anti-entropy runs 50 times as often as on a real node. It could copy a promise to a replica
+    // ahead of its prepare, which costs the put a retry.
+    stage.pause_repairs_until(u64::MAX);
     stage.run_calls(workload, WARM_UP)?;
     let faulty = stage.replicas[replica];
     match lag {
@@ -66,6 +69,7 @@ pub fn measure(
     latencies_us.sort_unstable();
     stage.wait_until(|stage| stage.world.clients[0].operations.is_empty())?;
     let after = stage.work();
+    stage.pause_repairs_until(0);
     stage.world.schedule(0, Event::Quiet);
     stage.world.run()?;
     Ok(Cost {
@@ -76,6 +80,12 @@ pub fn measure(
 }
 
 impl Stage {
+    fn pause_repairs_until(&mut self, until_us: u64) {
+        for server in &mut self.world.servers {
+            server.background.repairs_from_us = until_us;
+        }
+    }
+
     /// The client's wake-ups and messages so far.
     fn work(&self) -> (usize, usize) {
         let client = &self.world.clients[0];
