@@ -14,8 +14,8 @@
 //! - [`counter_add`], [`set_of`] and others: values of buckets with a built-in merge
 //! - [`Request`], [`Reply`]: the arguments and result of [`Bucket::call`] and [`Client::call`]
 //! - [`Fields`]: fills a [`Request`] or [`ConnectOptions`] by the names of their fields
-//! - [`ReadOptions`], [`WriteOptions`]: options of gets, puts and multi-key calls, which have direct
-//!   paths
+//! - [`ReadOptions`], [`WriteOptions`]: options of gets, puts and multi-key calls, which have
+//!   direct paths
 //! - [`begin`], [`spawn`], [`wait`]: run an operation with a callback, as a future, or blocking, on
 //!   the runtime that all clients of a process share
 //! - [`Get`], [`Put`]: [`begin`] with automatic batching

@@ -1,5 +1,5 @@
-//! The options of the calls that have a direct path, in plain types: names as strings, and durations
-//! and times as floating-point milliseconds. This module validates and converts them.
+//! The options of the calls that have a direct path, in plain types: names as strings, and
+//! durations and times as floating-point milliseconds. This module validates and converts them.
 
 use crate::options::{self, Context, Ttl};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};

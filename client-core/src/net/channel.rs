@@ -612,8 +612,8 @@ fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
     buckets.max().unwrap_or(0)
 }
 
-/// Whether a reply is a useful latency sample. Refusals never wait for the disk, so they say nothing
-/// about its speed.
+/// Whether a reply is a useful latency sample. Refusals never wait for the disk, so they say
+/// nothing about its speed.
 fn has_worked(results: &[Answer]) -> bool {
     results
         .iter()

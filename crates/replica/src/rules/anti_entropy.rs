@@ -299,8 +299,8 @@ impl Replica {
         Ok(RepairAnswer::Fetched(fetched))
     }
 
-    /// Checks a record that was pulled under the preference lists of epoch `lists_epoch`, from a replica
-    /// that had merged this timestamp.
+    /// Checks a record that was pulled under the preference lists of epoch `lists_epoch`, from a
+    /// replica that had merged this timestamp.
     pub(super) fn admit_repaired<'a>(
         &self,
         context: RequestContext<'a>,

@@ -97,7 +97,8 @@ impl Replica {
         Ok(Answer::Copied(page))
     }
 
-    /// Refuses streaming unless this node's lists for the partition are joint and of epoch `lists_epoch`.
+    /// Refuses streaming unless this node's lists for the partition are joint and of epoch
+    /// `lists_epoch`.
     fn check_lists_epoch(
         &self,
         context: RequestContext<'_>,
@@ -125,8 +126,8 @@ impl Replica {
         Err(Refusal::new(kind, why))
     }
 
-    /// Validates an entry that was streamed under the lists of epoch `lists_epoch`. Returns `None` if the
-    /// bucket was deleted or this node is not a next replica of the key.
+    /// Validates an entry that was streamed under the lists of epoch `lists_epoch`. Returns `None`
+    /// if the bucket was deleted or this node is not a next replica of the key.
     pub(super) fn admit_copied<'a>(
         &self,
         context: RequestContext<'a>,

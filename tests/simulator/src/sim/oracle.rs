@@ -489,8 +489,8 @@ impl Oracle {
         self.marks.get(&bucket).map(|m| m.1).unwrap_or_default()
     }
 
-    /// A replica has purged a record. `lists_epoch`: the epoch of the preference lists from which on its
-    /// version must not be served, if that is certain.
+    /// A replica has purged a record. `lists_epoch`: the epoch of the preference lists from which
+    /// on its version must not be served, if that is certain.
     pub(crate) fn purged(&mut self, key: KeyId, head: &Head, lists_epoch: Option<u64>) {
         let Some(key) = self.keys.get_mut(&key) else {
             return;
@@ -595,8 +595,8 @@ mod tests {
     use annulet_protocol::record::Origin;
     use bytes::Bytes;
 
-    /// The oracle, if any, that an empty read under the preference lists of epoch `lists_epoch` violates
-    /// after the only replica under the lists of epoch 5 has accepted a write.
+    /// The oracle, if any, that an empty read under the preference lists of epoch `lists_epoch`
+    /// violates after the only replica under the lists of epoch 5 has accepted a write.
     fn shows_nothing(level: Level, lists_epoch: u64) -> Option<&'static str> {
         let key = (4, 0);
         let replica_count = [1, 0, 0];
