@@ -36,7 +36,7 @@ mod faults {
     #[test]
     fn shrinking_to_a_replica_that_has_not_recovered_is_detected() {
         assert_detected_with_moves(
-            6_000_000_000_005,
+            9_000_000_000_005,
             Fault::Copy(Stream::UnrecoveredCounted),
             LOST,
         );

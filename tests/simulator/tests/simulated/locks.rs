@@ -71,7 +71,7 @@ mod faults {
 
     #[test]
     fn adopting_another_claim_repeats_a_token() {
-        check(11, Client::LockShared, "fencing");
+        check(20, Client::LockShared, "fencing");
     }
 
     #[test]

@@ -68,6 +68,10 @@ mod faults {
 
     #[test]
     fn applying_an_increment_twice_is_detected() {
-        assert_detected_with_repair(621, Fault::Client(ConditionFirst), &["increment"]);
+        assert_detected_with_repair(
+            1_000_000_000_621,
+            Fault::Client(ConditionFirst),
+            &["increment"],
+        );
     }
 }

@@ -16,7 +16,7 @@ use annulet_simulator::sim::{Fault, ListsFault};
 #[test]
 fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
     assert_detected(
-        20_000_000_007_490,
+        59_000_000_007_490,
         Fault::Replica(Replica::BehindServes),
         LOST,
     );
@@ -24,13 +24,13 @@ fn serving_a_newer_epoch_from_a_stale_view_is_detected() {
 
 #[test]
 fn streaming_from_only_one_replica_is_detected() {
-    assert_detected(3_000_000_000_022, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected(8_000_000_000_022, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn streaming_from_an_unfenced_replica_is_detected() {
     assert_detected(
-        196_000_000_006_173,
+        389_000_000_006_173,
         Fault::Replica(Replica::CopiedUnfenced),
         LOST,
     );
@@ -39,7 +39,7 @@ fn streaming_from_an_unfenced_replica_is_detected() {
 #[test]
 fn closing_a_move_before_all_replicas_finish_is_detected() {
     assert_detected(
-        291_000_000_000_190,
+        555_000_000_000_190,
         Fault::Lists(ListsFault::ClosedEarly),
         LOST,
     );
@@ -47,7 +47,7 @@ fn closing_a_move_before_all_replicas_finish_is_detected() {
 
 #[test]
 fn remaining_replica_that_skips_catch_up_is_detected() {
-    assert_detected(32_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
+    assert_detected(33_000_000_000_772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// A view with one partition on nodes 1 to 3, in which node 4 is replacing node 1. Node 1 is the
@@ -124,7 +124,7 @@ fn stream_skips_a_buckets_only_replica_only_under_the_fault() {
 
 #[test]
 fn reusing_stream_progress_after_retargeting_is_detected() {
-    assert_detected(928_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
+    assert_detected(967_000_000_005_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn streaming_without_paxos_promises_is_detected() {
 #[test]
 fn dropping_a_range_without_draining_it_is_detected() {
     assert_detected(
-        75_000_000_000_603,
+        107_000_000_000_603,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

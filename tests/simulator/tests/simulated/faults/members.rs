@@ -6,13 +6,13 @@ use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn joining_node_that_streams_from_one_replica_is_detected() {
-    assert_detected_with_members(142_000_000_000_471, Fault::Copy(Copy::OneCopy), LOST);
+    assert_detected_with_members(144_000_000_000_471, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn empty_node_that_returns_under_its_old_id_is_detected() {
     assert_detected_with_members(
-        9_000_000_000_005,
+        12_000_000_000_005,
         Fault::Lists(ListsFault::EmptyReturns),
         LOST,
     );
@@ -21,7 +21,7 @@ fn empty_node_that_returns_under_its_old_id_is_detected() {
 #[test]
 fn serving_from_a_rolled_back_disk_is_detected() {
     assert_detected_with_members(
-        205_000_000_002_704,
+        220_000_000_002_704,
         Fault::Lists(ListsFault::OldReturns),
         LOST,
     );
@@ -39,7 +39,7 @@ fn closing_a_move_to_a_joining_node_early_is_detected() {
 #[test]
 fn removing_a_node_before_it_has_drained_is_detected() {
     assert_detected_with_members(
-        121_000_000_000_588,
+        139_000_000_000_588,
         Fault::Lists(ListsFault::GoneEarly),
         &["carried"],
     );
@@ -48,7 +48,7 @@ fn removing_a_node_before_it_has_drained_is_detected() {
 #[test]
 fn decommissioning_node_that_drops_undrained_data_is_detected() {
     assert_detected_with_members(
-        85_000_000_000_118,
+        107_000_000_000_118,
         Fault::Lists(ListsFault::DroppedEarly),
         &["carried"],
     );

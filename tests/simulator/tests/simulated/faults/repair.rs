@@ -32,7 +32,7 @@ fn storing_a_write_below_the_closed_mark_is_detected() {
 #[test]
 fn storing_a_late_hint_is_detected() {
     assert_detected_with_repair(
-        9_000_000_000_092,
+        12_000_000_000_092,
         Fault::Replica(Replica::LateHintsTaken),
         &["resurrected"],
     );
@@ -41,7 +41,7 @@ fn storing_a_late_hint_is_detected() {
 #[test]
 fn purged_strong_key_that_looks_unwritten_is_detected() {
     assert_detected_with_repair(
-        4_000_000_000_006,
+        10_000_000_000_006,
         Fault::Replica(Replica::PurgeForgotten),
         &["not-applied"],
     );

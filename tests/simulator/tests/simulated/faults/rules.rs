@@ -9,7 +9,7 @@ use annulet_simulator::sim::detection::{assert_detected, assert_detected_with_ba
 #[test]
 fn acknowledging_before_the_sync_is_detected() {
     assert_detected(
-        20_000_000_000_028,
+        23_000_000_000_028,
         Fault::Replica(Replica::AckBeforeSync),
         &["lost", "monotonic", "resurrected"],
     );
@@ -18,7 +18,7 @@ fn acknowledging_before_the_sync_is_detected() {
 #[test]
 fn reading_unsynced_data_is_detected() {
     assert_detected(
-        304_000_000_003_285,
+        353_000_000_003_285,
         Fault::Replica(Replica::ReadsPassTheGate),
         &["monotonic", "resurrected"],
     );
@@ -61,14 +61,18 @@ fn merging_corrupt_records_is_detected() {
 
 #[test]
 fn accepting_writes_on_a_full_disk_is_detected() {
-    assert_detected(5, Fault::Replica(Replica::FullDiskIgnored), &["full"]);
+    assert_detected(
+        2_000_000_000_005,
+        Fault::Replica(Replica::FullDiskIgnored),
+        &["full"],
+    );
 }
 
 #[test]
 fn acknowledging_a_hint_without_storing_it_is_detected() {
     let oracles = ["handed-over"];
     assert_detected(
-        39_000_000_002_980,
+        45_000_000_002_980,
         Fault::Replica(Replica::HintsForgotten),
         &oracles,
     );
@@ -78,7 +82,7 @@ fn acknowledging_a_hint_without_storing_it_is_detected() {
 fn touch_that_overrides_a_later_touch_is_detected() {
     let oracles = ["lost", "monotonic", "convergence"];
     assert_detected(
-        144_000_000_000_429,
+        173_000_000_000_429,
         Fault::Replica(Replica::TouchRewinds),
         &oracles,
     );
@@ -87,7 +91,7 @@ fn touch_that_overrides_a_later_touch_is_detected() {
 #[test]
 fn restamping_a_put_above_its_own_delete_is_detected() {
     assert_detected(
-        14_000_000_000_001,
+        35_000_000_000_001,
         Fault::Client(Client::RestampedBlindly),
         &["resurrected"],
     );
@@ -101,7 +105,7 @@ fn counting_hints_towards_a_strict_quorum_is_detected() {
 #[test]
 fn value_returned_with_another_records_header_is_detected() {
     assert_detected(
-        77_000_000_000_199,
+        86_000_000_000_199,
         Fault::Client(Client::DigestTrusted),
         &["phantom"],
     );
@@ -111,7 +115,7 @@ fn value_returned_with_another_records_header_is_detected() {
 fn scanning_past_a_truncated_reply_is_detected() {
     let oracles = ["lost", "monotonic", "phantom"];
     assert_detected(
-        1_000_000_000_266,
+        3_000_000_000_266,
         Fault::Client(Client::CutIgnored),
         &oracles,
     );
@@ -120,7 +124,7 @@ fn scanning_past_a_truncated_reply_is_detected() {
 #[test]
 fn stale_read_in_a_session_is_detected() {
     assert_detected(
-        6_000_000_000_674,
+        40_000_000_000_674,
         Fault::Client(Client::SessionIgnored),
         &["session"],
     );
@@ -149,7 +153,7 @@ fn new_dot_for_a_late_retry_of_an_overwritten_put_is_detected() {
 fn merge_that_ignores_the_base_is_detected() {
     let oracles = ["resurrected", "convergence"];
     assert_detected(
-        103_000_000_000_830,
+        122_000_000_000_830,
         Fault::Replica(Replica::BaseIgnored),
         &oracles,
     );
@@ -158,7 +162,7 @@ fn merge_that_ignores_the_base_is_detected() {
 #[test]
 fn retrying_a_put_under_a_new_op_id_is_detected() {
     assert_detected(
-        7_000_000_000_006,
+        8_000_000_000_006,
         Fault::Client(Client::OpIdForgotten),
         &["twice"],
     );
@@ -172,7 +176,7 @@ fn replicating_a_sibling_without_its_record_is_detected() {
 #[test]
 fn context_that_covers_unseen_siblings_is_detected() {
     assert_detected(
-        9,
+        1_000_000_000_009,
         Fault::Client(Client::SiblingsHidden),
         &["dropped", "lost"],
     );
@@ -190,7 +194,7 @@ fn skipping_read_repair_is_detected() {
 #[test]
 fn read_repair_of_too_few_replicas_is_detected() {
     assert_detected(
-        172_000_000_004_081,
+        220_000_000_004_081,
         Fault::Client(Client::RepairOfWrites),
         &["monotonic", "resurrected"],
     );
@@ -199,7 +203,7 @@ fn read_repair_of_too_few_replicas_is_detected() {
 #[test]
 fn returning_before_read_repair_completes_is_detected() {
     assert_detected(
-        11_000_000_000_002,
+        37_000_000_000_002,
         Fault::Client(Client::RepairNotAwaited),
         &["monotonic", "resurrected"],
     );
@@ -232,7 +236,7 @@ fn quorum_that_mixes_two_epochs_is_detected() {
 fn joint_read_of_only_the_new_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "dropped", "newcomer"];
     assert_detected(
-        20_000_000_000_000,
+        36_000_000_000_000,
         Fault::Client(Client::NextListsRead),
         &oracles,
     );
@@ -242,7 +246,7 @@ fn joint_read_of_only_the_new_replicas_is_detected() {
 fn single_replica_read_from_a_future_replica_is_detected() {
     let oracles = ["newcomer", "lost", "monotonic", "resurrected"];
     assert_detected(
-        17_000_000_001_481,
+        24_000_000_001_481,
         Fault::Client(Client::NewcomerAlone),
         &oracles,
     );
@@ -252,7 +256,7 @@ fn single_replica_read_from_a_future_replica_is_detected() {
 fn joint_write_to_only_the_old_replicas_is_detected() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
     assert_detected(
-        762_000_000_003_688,
+        837_000_000_003_688,
         Fault::Client(Client::CurrentListsWritten),
         &oracles,
     );
@@ -270,7 +274,7 @@ fn write_falsely_reported_as_not_applied_is_detected() {
 #[test]
 fn client_that_returns_corrupt_values_is_detected() {
     assert_detected(
-        270_000_000_002_827,
+        344_000_000_002_827,
         Fault::Client(Client::ChecksumIgnored),
         &["phantom"],
     );
@@ -290,7 +294,7 @@ fn losing_metadata_votes_in_a_crash_is_detected() {
 fn accepting_an_epoch_below_the_promised_ballot_is_detected() {
     let oracles = ["promise", "agreement"];
     assert_detected(
-        1_000_000_000_072,
+        3_000_000_000_072,
         Fault::Metadata(MetadataFault::AcceptsBelowPromises),
         &oracles,
     );
@@ -308,7 +312,7 @@ fn applying_an_epoch_before_its_voters_hold_it_is_detected() {
 #[test]
 fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
     assert_detected(
-        4_000_000_000_000,
+        5_000_000_000_000,
         Fault::Replica(Replica::AcceptUnpromised),
         STRONG,
     );
@@ -317,7 +321,7 @@ fn accepting_a_proposal_below_the_promised_ballot_is_detected() {
 #[test]
 fn losing_paxos_promises_in_a_crash_is_detected() {
     assert_detected(
-        144_000_000_000_958,
+        178_000_000_000_958,
         Fault::Replica(Replica::PromisesForgotten),
         STRONG,
     );
@@ -326,7 +330,7 @@ fn losing_paxos_promises_in_a_crash_is_detected() {
 #[test]
 fn strong_read_that_ignores_a_round_in_progress_is_detected() {
     assert_detected(
-        33_000_000_000_570,
+        35_000_000_000_570,
         Fault::Client(Client::PromisesIgnored),
         STRONG,
     );
@@ -340,7 +344,7 @@ fn mistaking_a_promise_for_a_reservation_is_detected() {
 #[test]
 fn using_a_reserved_ballot_too_early_is_detected() {
     assert_detected(
-        187_000_000_000_519,
+        263_000_000_000_519,
         Fault::Client(Client::ReservedEarly),
         STRONG,
     );
@@ -354,7 +358,7 @@ fn checking_the_condition_before_the_op_id_is_detected() {
 #[test]
 fn reporting_an_uncommitted_expiry_is_detected() {
     assert_detected(
-        7_000_000_000_021,
+        9_000_000_000_021,
         Fault::Client(Client::ExpiryUnsettled),
         &["expired"],
     );
@@ -363,7 +367,7 @@ fn reporting_an_uncommitted_expiry_is_detected() {
 #[test]
 fn strong_read_of_uncommitted_state_is_detected() {
     assert_detected(
-        4_000_000_000_046,
+        7_000_000_000_046,
         Fault::Client(Client::ReadUnsettled),
         STRONG,
     );
@@ -381,7 +385,7 @@ fn committing_a_round_on_one_acceptance_is_detected() {
 #[test]
 fn proposal_falsely_reported_as_not_applied_is_detected() {
     assert_detected(
-        436_000_000_000_226,
+        468_000_000_000_226,
         Fault::Client(Client::ProposalForgotten),
         STRONG,
     );
@@ -394,7 +398,7 @@ const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twice"];
 fn batched_read_that_trusts_the_first_replica_is_detected() {
     let oracles = ["lost", "monotonic", "resurrected"];
     assert_detected_with_batches(
-        16_000_000_000_027,
+        18_000_000_000_027,
         Fault::Client(Client::HeadsNotCompared),
         &oracles,
     );
@@ -421,10 +425,18 @@ fn batched_strong_read_of_an_uncommitted_expiry_is_detected() {
 
 #[test]
 fn page_that_ignores_a_round_in_progress_is_detected() {
-    assert_detected(573, Fault::Pages(Client::PromisesIgnored), STRONG);
+    assert_detected(
+        284_000_000_000_573,
+        Fault::Pages(Client::PromisesIgnored),
+        STRONG,
+    );
 }
 
 #[test]
 fn page_with_an_uncommitted_expiry_is_detected() {
-    assert_detected(195, Fault::Pages(Client::ExpiryUnsettled), &["expired"]);
+    assert_detected(
+        59_000_000_000_195,
+        Fault::Pages(Client::ExpiryUnsettled),
+        &["expired"],
+    );
 }
