@@ -660,25 +660,11 @@ fileprivate struct FfiConverterData: FfiConverterRustBuffer {
  */
 public protocol BucketProtocol: AnyObject, Sendable {
     
-    func beginFill(key: Data, options: FillOptions) throws  -> Fill
-    
-    func beginMerge(token: Token, key: Data, options: ReadOptions) async throws  -> Merging
-    
-    func beginUpdate(token: Token, key: Data, options: WriteOptions) async throws  -> Update
+    func beginFill(request: [String: Argument]) throws  -> Fill
     
     func cached(maxStaleMs: Double, maxBytes: Double) throws  -> Bucket
     
-    func clear(token: Token, options: WriteOptions) async throws  -> UInt64
-    
-    func delete(token: Token, key: Data, options: WriteOptions) async throws  -> Written
-    
-    func deleteGroup(token: Token, group: Data, options: WriteOptions) async throws  -> UInt64
-    
-    func deleteIfVersion(token: Token, key: Data, version: String, options: WriteOptions) async throws  -> Written
-    
-    func deletePrefix(token: Token, prefix: Data, acrossGroups: Bool, options: WriteOptions) async throws  -> UInt64
-    
-    func exists(token: Token, key: Data, options: ReadOptions) async throws  -> Bool
+    func call(token: Token, name: String, request: [String: Argument]) async throws  -> Reply
     
     func get(token: Token, key: Data, options: ReadOptions) async throws  -> Entry?
     
@@ -686,10 +672,6 @@ public protocol BucketProtocol: AnyObject, Sendable {
      * The result of a get, if the near cache has it.
      */
     func hit(key: Data, options: ReadOptions)  -> Read?
-    
-    func increment(token: Token, key: Data, by: Int64, options: IncrementOptions) async throws  -> Count
-    
-    func lock(token: Token, name: Data, ttlMs: Double, timeoutMs: Double?) async throws  -> Lock
     
     func multiDelete(token: Token, keys: [Data], options: WriteOptions) async throws  -> [Write]
     
@@ -699,17 +681,7 @@ public protocol BucketProtocol: AnyObject, Sendable {
     
     func put(token: Token, key: Data, value: Data, options: WriteOptions) async throws  -> Written
     
-    func putIfAbsent(token: Token, key: Data, value: Data, options: WriteOptions) async throws  -> Written
-    
-    func putIfVersion(token: Token, key: Data, value: Data, version: String, options: WriteOptions) async throws  -> Written
-    
-    func remove(token: Token, key: Data, options: WriteOptions) async throws  -> Bool
-    
-    func resolve(token: Token, key: Data, opId: String) async throws  -> Resolved
-    
-    func scan(options: ScanOptions) throws  -> Scan
-    
-    func touch(token: Token, key: Data, options: WriteOptions) async throws  -> Written?
+    func scan(request: [String: Argument]) throws  -> Scan
     
     func watch(key: Data, level: String?) throws  -> Watch
     
@@ -770,47 +742,14 @@ open class Bucket: BucketProtocol, @unchecked Sendable {
     
 
     
-open func beginFill(key: Data, options: FillOptions)throws  -> Fill  {
+open func beginFill(request: [String: Argument])throws  -> Fill  {
     return try  FfiConverterTypeFill_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
         uniffiCallStatus in
     uniffi_annulet_swift_fn_method_bucket_begin_fill(
             self.uniffiCloneHandle(),
-        FfiConverterData.lower(key),
-        FfiConverterTypeFillOptions_lower(options),uniffiCallStatus
+        FfiConverterDictionaryStringTypeArgument.lower(request),uniffiCallStatus
     )
 })
-}
-    
-open func beginMerge(token: Token, key: Data, options: ReadOptions)async throws  -> Merging  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_begin_merge(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeReadOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterTypeMerging_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func beginUpdate(token: Token, key: Data, options: WriteOptions)async throws  -> Update  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_begin_update(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterTypeUpdate_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
 }
     
 open func cached(maxStaleMs: Double, maxBytes: Double)throws  -> Bucket  {
@@ -824,98 +763,18 @@ open func cached(maxStaleMs: Double, maxBytes: Double)throws  -> Bucket  {
 })
 }
     
-open func clear(token: Token, options: WriteOptions)async throws  -> UInt64  {
+open func call(token: Token, name: String, request: [String: Argument])async throws  -> Reply  {
     return
         try  await uniffiRustCallAsync(
             rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_clear(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterUInt64.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func delete(token: Token, key: Data, options: WriteOptions)async throws  -> Written  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_delete(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeWriteOptions_lower(options)
+                uniffi_annulet_swift_fn_method_bucket_call(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterDictionaryStringTypeArgument.lower(request)
                 )
             },
             pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
             completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
             freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeWritten_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func deleteGroup(token: Token, group: Data, options: WriteOptions)async throws  -> UInt64  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_delete_group(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(group),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterUInt64.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func deleteIfVersion(token: Token, key: Data, version: String, options: WriteOptions)async throws  -> Written  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_delete_if_version(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterString.lower(version),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeWritten_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func deletePrefix(token: Token, prefix: Data, acrossGroups: Bool, options: WriteOptions)async throws  -> UInt64  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_delete_prefix(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(prefix),FfiConverterBool.lower(acrossGroups),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterUInt64.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func exists(token: Token, key: Data, options: ReadOptions)async throws  -> Bool  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_exists(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeReadOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_i8,
-            completeFunc: ffi_annulet_swift_rust_future_complete_i8,
-            freeFunc: ffi_annulet_swift_rust_future_free_i8,
-            liftFunc: FfiConverterBool.lift,
+            liftFunc: FfiConverterTypeReply_lift,
             errorHandler: FfiConverterTypeFailure_lift
         )
 }
@@ -948,38 +807,6 @@ open func hit(key: Data, options: ReadOptions) -> Read?  {
         FfiConverterTypeReadOptions_lower(options),uniffiCallStatus
     )
 })
-}
-    
-open func increment(token: Token, key: Data, by: Int64, options: IncrementOptions)async throws  -> Count  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_increment(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterInt64.lower(by),FfiConverterTypeIncrementOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeCount_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func lock(token: Token, name: Data, ttlMs: Double, timeoutMs: Double?)async throws  -> Lock  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_lock(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(name),FfiConverterDouble.lower(ttlMs),FfiConverterOptionDouble.lower(timeoutMs)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_u64,
-            completeFunc: ffi_annulet_swift_rust_future_complete_u64,
-            freeFunc: ffi_annulet_swift_rust_future_free_u64,
-            liftFunc: FfiConverterTypeLock_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
 }
     
 open func multiDelete(token: Token, keys: [Data], options: WriteOptions)async throws  -> [Write]  {
@@ -1046,94 +873,14 @@ open func put(token: Token, key: Data, value: Data, options: WriteOptions)async 
         )
 }
     
-open func putIfAbsent(token: Token, key: Data, value: Data, options: WriteOptions)async throws  -> Written  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_put_if_absent(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterData.lower(value),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeWritten_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func putIfVersion(token: Token, key: Data, value: Data, version: String, options: WriteOptions)async throws  -> Written  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_put_if_version(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterData.lower(value),FfiConverterString.lower(version),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeWritten_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func remove(token: Token, key: Data, options: WriteOptions)async throws  -> Bool  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_remove(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_i8,
-            completeFunc: ffi_annulet_swift_rust_future_complete_i8,
-            freeFunc: ffi_annulet_swift_rust_future_free_i8,
-            liftFunc: FfiConverterBool.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func resolve(token: Token, key: Data, opId: String)async throws  -> Resolved  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_resolve(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterString.lower(opId)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeResolved_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func scan(options: ScanOptions)throws  -> Scan  {
+open func scan(request: [String: Argument])throws  -> Scan  {
     return try  FfiConverterTypeScan_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
         uniffiCallStatus in
     uniffi_annulet_swift_fn_method_bucket_scan(
             self.uniffiCloneHandle(),
-        FfiConverterTypeScanOptions_lower(options),uniffiCallStatus
+        FfiConverterDictionaryStringTypeArgument.lower(request),uniffiCallStatus
     )
 })
-}
-    
-open func touch(token: Token, key: Data, options: WriteOptions)async throws  -> Written?  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_bucket_touch(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterData.lower(key),FfiConverterTypeWriteOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterOptionTypeWritten.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
 }
     
 open func watch(key: Data, level: String?)throws  -> Watch  {
@@ -1209,29 +956,13 @@ public protocol ClientProtocol: AnyObject, Sendable {
      */
     func bucket(name: String)  -> Bucket
     
-    func bucketMoveStatus(token: Token, name: String) async throws  -> BucketMoveStatus
-    
-    func buckets(token: Token) async throws  -> [BucketPolicy]
-    
-    func cancelBucketMove(token: Token, name: String) async throws 
-    
-    func createBucket(token: Token, name: String, options: BucketOptions) async throws  -> BucketPolicy
+    func call(token: Token, name: String, request: [String: Argument]) async throws  -> Reply
     
     func defaultBucket()  -> String
-    
-    func deleteBucket(token: Token, name: String) async throws 
-    
-    func eraseDeletedBuckets(token: Token) async throws 
-    
-    func erasureStatus(token: Token) async throws  -> BucketMoveStatus
-    
-    func moveBucket(token: Token, name: String, options: BucketMoveOptions) async throws 
     
     func session()  -> Session
     
     func sessionFrom(token: Data) throws  -> Session
-    
-    func setBucket(token: Token, name: String, changes: BucketChanges) async throws  -> BucketPolicy
     
     /**
      * Closes the client. UniFFI reserves the name `close` for releasing a handle.
@@ -1310,66 +1041,18 @@ open func bucket(name: String) -> Bucket  {
 })
 }
     
-open func bucketMoveStatus(token: Token, name: String)async throws  -> BucketMoveStatus  {
+open func call(token: Token, name: String, request: [String: Argument])async throws  -> Reply  {
     return
         try  await uniffiRustCallAsync(
             rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_bucket_move_status(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
+                uniffi_annulet_swift_fn_method_client_call(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterDictionaryStringTypeArgument.lower(request)
                 )
             },
             pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
             completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
             freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeBucketMoveStatus_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func buckets(token: Token)async throws  -> [BucketPolicy]  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_buckets(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterSequenceTypeBucketPolicy.lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func cancelBucketMove(token: Token, name: String)async throws   {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_cancel_bucket_move(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_void,
-            completeFunc: ffi_annulet_swift_rust_future_complete_void,
-            freeFunc: ffi_annulet_swift_rust_future_free_void,
-            liftFunc: { $0 },
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func createBucket(token: Token, name: String, options: BucketOptions)async throws  -> BucketPolicy  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_create_bucket(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterTypeBucketOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeBucketPolicy_lift,
+            liftFunc: FfiConverterTypeReply_lift,
             errorHandler: FfiConverterTypeFailure_lift
         )
 }
@@ -1381,70 +1064,6 @@ open func defaultBucket() -> String  {
             self.uniffiCloneHandle(),uniffiCallStatus
     )
 })
-}
-    
-open func deleteBucket(token: Token, name: String)async throws   {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_delete_bucket(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_void,
-            completeFunc: ffi_annulet_swift_rust_future_complete_void,
-            freeFunc: ffi_annulet_swift_rust_future_free_void,
-            liftFunc: { $0 },
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func eraseDeletedBuckets(token: Token)async throws   {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_erase_deleted_buckets(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_void,
-            completeFunc: ffi_annulet_swift_rust_future_complete_void,
-            freeFunc: ffi_annulet_swift_rust_future_free_void,
-            liftFunc: { $0 },
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func erasureStatus(token: Token)async throws  -> BucketMoveStatus  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_erasure_status(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeBucketMoveStatus_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
-}
-    
-open func moveBucket(token: Token, name: String, options: BucketMoveOptions)async throws   {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_move_bucket(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterTypeBucketMoveOptions_lower(options)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_void,
-            completeFunc: ffi_annulet_swift_rust_future_complete_void,
-            freeFunc: ffi_annulet_swift_rust_future_free_void,
-            liftFunc: { $0 },
-            errorHandler: FfiConverterTypeFailure_lift
-        )
 }
     
 open func session() -> Session  {
@@ -1466,22 +1085,6 @@ open func sessionFrom(token: Data)throws  -> Session  {
     )
         }
 })
-}
-    
-open func setBucket(token: Token, name: String, changes: BucketChanges)async throws  -> BucketPolicy  {
-    return
-        try  await uniffiRustCallAsync(
-            rustFutureFunc: {
-                uniffi_annulet_swift_fn_method_client_set_bucket(
-                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterString.lower(name),FfiConverterTypeBucketChanges_lower(changes)
-                )
-            },
-            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
-            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
-            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
-            liftFunc: FfiConverterTypeBucketPolicy_lift,
-            errorHandler: FfiConverterTypeFailure_lift
-        )
 }
     
     /**
@@ -2735,148 +2338,6 @@ public func FfiConverterTypeWatch_lift(_ handle: UInt64) throws -> Watch {
 
 
 /**
- * See [`facade::BucketChanges`].
- */
-public struct BucketChanges: Equatable, Hashable {
-    public var readLevel: String?
-    public var writeLevel: String?
-    public var ttlMs: Double?
-    public var graceMs: Double?
-    public var maxBytes: Double?
-    public var evict: Bool?
-    public var regions: [String]?
-    public var groupBy: String?
-    public var groupMaxBytes: Double?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?, regions: [String]?, groupBy: String?, groupMaxBytes: Double?) {
-        self.readLevel = readLevel
-        self.writeLevel = writeLevel
-        self.ttlMs = ttlMs
-        self.graceMs = graceMs
-        self.maxBytes = maxBytes
-        self.evict = evict
-        self.regions = regions
-        self.groupBy = groupBy
-        self.groupMaxBytes = groupMaxBytes
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension BucketChanges: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> BucketChanges {
-        return
-            try BucketChanges(
-                readLevel: FfiConverterOptionString.read(from: &buf), 
-                writeLevel: FfiConverterOptionString.read(from: &buf), 
-                ttlMs: FfiConverterOptionDouble.read(from: &buf), 
-                graceMs: FfiConverterOptionDouble.read(from: &buf), 
-                maxBytes: FfiConverterOptionDouble.read(from: &buf), 
-                evict: FfiConverterOptionBool.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf), 
-                groupBy: FfiConverterOptionString.read(from: &buf), 
-                groupMaxBytes: FfiConverterOptionDouble.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: BucketChanges, into buf: inout [UInt8]) {
-        FfiConverterOptionString.write(value.readLevel, into: &buf)
-        FfiConverterOptionString.write(value.writeLevel, into: &buf)
-        FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
-        FfiConverterOptionDouble.write(value.graceMs, into: &buf)
-        FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
-        FfiConverterOptionBool.write(value.evict, into: &buf)
-        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
-        FfiConverterOptionString.write(value.groupBy, into: &buf)
-        FfiConverterOptionDouble.write(value.groupMaxBytes, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeBucketChanges_lift(_ buf: RustBuffer) throws -> BucketChanges {
-    return try FfiConverterTypeBucketChanges.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeBucketChanges_lower(_ value: BucketChanges) -> RustBuffer {
-    return FfiConverterTypeBucketChanges.lower(value)
-}
-
-
-/**
- * See [`facade::BucketMoveOptions`].
- */
-public struct BucketMoveOptions: Equatable, Hashable {
-    public var replicas: Int64?
-    public var regions: [String]?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(replicas: Int64?, regions: [String]?) {
-        self.replicas = replicas
-        self.regions = regions
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension BucketMoveOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeBucketMoveOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> BucketMoveOptions {
-        return
-            try BucketMoveOptions(
-                replicas: FfiConverterOptionInt64.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: BucketMoveOptions, into buf: inout [UInt8]) {
-        FfiConverterOptionInt64.write(value.replicas, into: &buf)
-        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeBucketMoveOptions_lift(_ buf: RustBuffer) throws -> BucketMoveOptions {
-    return try FfiConverterTypeBucketMoveOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeBucketMoveOptions_lower(_ value: BucketMoveOptions) -> RustBuffer {
-    return FfiConverterTypeBucketMoveOptions.lower(value)
-}
-
-
-/**
  * See [`facade::BucketMoveStatus`].
  */
 public struct BucketMoveStatus: Equatable, Hashable {
@@ -2966,115 +2427,6 @@ public func FfiConverterTypeBucketMoveStatus_lift(_ buf: RustBuffer) throws -> B
 #endif
 @Sendable public func FfiConverterTypeBucketMoveStatus_lower(_ value: BucketMoveStatus) -> RustBuffer {
     return FfiConverterTypeBucketMoveStatus.lower(value)
-}
-
-
-/**
- * See [`facade::BucketOptions`].
- */
-public struct BucketOptions: Equatable, Hashable {
-    public var mode: String?
-    public var replicas: Int64?
-    public var durability: String?
-    public var readLevel: String?
-    public var writeLevel: String?
-    public var ttlMs: Double?
-    public var merge: String?
-    public var graceMs: Double?
-    public var maxBytes: Double?
-    public var evict: Bool?
-    public var cache: Double?
-    public var regions: [String]?
-    public var ifAbsent: Bool
-    public var groupBy: String?
-    public var groupMaxBytes: Double?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?, ifAbsent: Bool, groupBy: String?, groupMaxBytes: Double?) {
-        self.mode = mode
-        self.replicas = replicas
-        self.durability = durability
-        self.readLevel = readLevel
-        self.writeLevel = writeLevel
-        self.ttlMs = ttlMs
-        self.merge = merge
-        self.graceMs = graceMs
-        self.maxBytes = maxBytes
-        self.evict = evict
-        self.cache = cache
-        self.regions = regions
-        self.ifAbsent = ifAbsent
-        self.groupBy = groupBy
-        self.groupMaxBytes = groupMaxBytes
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension BucketOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> BucketOptions {
-        return
-            try BucketOptions(
-                mode: FfiConverterOptionString.read(from: &buf), 
-                replicas: FfiConverterOptionInt64.read(from: &buf), 
-                durability: FfiConverterOptionString.read(from: &buf), 
-                readLevel: FfiConverterOptionString.read(from: &buf), 
-                writeLevel: FfiConverterOptionString.read(from: &buf), 
-                ttlMs: FfiConverterOptionDouble.read(from: &buf), 
-                merge: FfiConverterOptionString.read(from: &buf), 
-                graceMs: FfiConverterOptionDouble.read(from: &buf), 
-                maxBytes: FfiConverterOptionDouble.read(from: &buf), 
-                evict: FfiConverterOptionBool.read(from: &buf), 
-                cache: FfiConverterOptionDouble.read(from: &buf), 
-                regions: FfiConverterOptionSequenceString.read(from: &buf), 
-                ifAbsent: FfiConverterBool.read(from: &buf), 
-                groupBy: FfiConverterOptionString.read(from: &buf), 
-                groupMaxBytes: FfiConverterOptionDouble.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: BucketOptions, into buf: inout [UInt8]) {
-        FfiConverterOptionString.write(value.mode, into: &buf)
-        FfiConverterOptionInt64.write(value.replicas, into: &buf)
-        FfiConverterOptionString.write(value.durability, into: &buf)
-        FfiConverterOptionString.write(value.readLevel, into: &buf)
-        FfiConverterOptionString.write(value.writeLevel, into: &buf)
-        FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
-        FfiConverterOptionString.write(value.merge, into: &buf)
-        FfiConverterOptionDouble.write(value.graceMs, into: &buf)
-        FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
-        FfiConverterOptionBool.write(value.evict, into: &buf)
-        FfiConverterOptionDouble.write(value.cache, into: &buf)
-        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
-        FfiConverterBool.write(value.ifAbsent, into: &buf)
-        FfiConverterOptionString.write(value.groupBy, into: &buf)
-        FfiConverterOptionDouble.write(value.groupMaxBytes, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeBucketOptions_lift(_ buf: RustBuffer) throws -> BucketOptions {
-    return try FfiConverterTypeBucketOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeBucketOptions_lower(_ value: BucketOptions) -> RustBuffer {
-    return FfiConverterTypeBucketOptions.lower(value)
 }
 
 
@@ -3184,184 +2536,6 @@ public func FfiConverterTypeBucketPolicy_lift(_ buf: RustBuffer) throws -> Bucke
 
 
 /**
- * See [`facade::ConnectOptions`].
- */
-public struct ConnectOptions: Equatable, Hashable {
-    public var profile: String?
-    public var timeoutMs: Double?
-    public var level: String?
-    public var zone: String?
-    public var region: String?
-    public var connectionsMax: Int64?
-    public var idleAfterMs: Double?
-    public var checkOneIn: Int64?
-    public var url: String?
-    public var seeds: [String]?
-    public var ca: String?
-    public var cert: String?
-    public var key: String?
-    public var addressMap: [String: String]?
-    public var isLazy: Bool
-    public var connectTimeoutMs: Double?
-    public var circuitBreaker: Bool
-    public var failover: Bool
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(profile: String?, timeoutMs: Double?, level: String?, zone: String?, region: String?, connectionsMax: Int64?, idleAfterMs: Double?, checkOneIn: Int64?, url: String?, seeds: [String]?, ca: String?, cert: String?, key: String?, addressMap: [String: String]?, isLazy: Bool, connectTimeoutMs: Double?, circuitBreaker: Bool, failover: Bool) {
-        self.profile = profile
-        self.timeoutMs = timeoutMs
-        self.level = level
-        self.zone = zone
-        self.region = region
-        self.connectionsMax = connectionsMax
-        self.idleAfterMs = idleAfterMs
-        self.checkOneIn = checkOneIn
-        self.url = url
-        self.seeds = seeds
-        self.ca = ca
-        self.cert = cert
-        self.key = key
-        self.addressMap = addressMap
-        self.isLazy = isLazy
-        self.connectTimeoutMs = connectTimeoutMs
-        self.circuitBreaker = circuitBreaker
-        self.failover = failover
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension ConnectOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeConnectOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> ConnectOptions {
-        return
-            try ConnectOptions(
-                profile: FfiConverterOptionString.read(from: &buf), 
-                timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                level: FfiConverterOptionString.read(from: &buf), 
-                zone: FfiConverterOptionString.read(from: &buf), 
-                region: FfiConverterOptionString.read(from: &buf), 
-                connectionsMax: FfiConverterOptionInt64.read(from: &buf), 
-                idleAfterMs: FfiConverterOptionDouble.read(from: &buf), 
-                checkOneIn: FfiConverterOptionInt64.read(from: &buf), 
-                url: FfiConverterOptionString.read(from: &buf), 
-                seeds: FfiConverterOptionSequenceString.read(from: &buf), 
-                ca: FfiConverterOptionString.read(from: &buf), 
-                cert: FfiConverterOptionString.read(from: &buf), 
-                key: FfiConverterOptionString.read(from: &buf), 
-                addressMap: FfiConverterOptionDictionaryStringString.read(from: &buf), 
-                isLazy: FfiConverterBool.read(from: &buf), 
-                connectTimeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                circuitBreaker: FfiConverterBool.read(from: &buf), 
-                failover: FfiConverterBool.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: ConnectOptions, into buf: inout [UInt8]) {
-        FfiConverterOptionString.write(value.profile, into: &buf)
-        FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
-        FfiConverterOptionString.write(value.level, into: &buf)
-        FfiConverterOptionString.write(value.zone, into: &buf)
-        FfiConverterOptionString.write(value.region, into: &buf)
-        FfiConverterOptionInt64.write(value.connectionsMax, into: &buf)
-        FfiConverterOptionDouble.write(value.idleAfterMs, into: &buf)
-        FfiConverterOptionInt64.write(value.checkOneIn, into: &buf)
-        FfiConverterOptionString.write(value.url, into: &buf)
-        FfiConverterOptionSequenceString.write(value.seeds, into: &buf)
-        FfiConverterOptionString.write(value.ca, into: &buf)
-        FfiConverterOptionString.write(value.cert, into: &buf)
-        FfiConverterOptionString.write(value.key, into: &buf)
-        FfiConverterOptionDictionaryStringString.write(value.addressMap, into: &buf)
-        FfiConverterBool.write(value.isLazy, into: &buf)
-        FfiConverterOptionDouble.write(value.connectTimeoutMs, into: &buf)
-        FfiConverterBool.write(value.circuitBreaker, into: &buf)
-        FfiConverterBool.write(value.failover, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeConnectOptions_lift(_ buf: RustBuffer) throws -> ConnectOptions {
-    return try FfiConverterTypeConnectOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeConnectOptions_lower(_ value: ConnectOptions) -> RustBuffer {
-    return FfiConverterTypeConnectOptions.lower(value)
-}
-
-
-/**
- * See [`facade::Count`].
- */
-public struct Count: Equatable, Hashable {
-    public var value: Int64
-    public var expiresAtMs: UInt64?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(value: Int64, expiresAtMs: UInt64?) {
-        self.value = value
-        self.expiresAtMs = expiresAtMs
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension Count: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeCount: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> Count {
-        return
-            try Count(
-                value: FfiConverterInt64.read(from: &buf), 
-                expiresAtMs: FfiConverterOptionUInt64.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: Count, into buf: inout [UInt8]) {
-        FfiConverterInt64.write(value.value, into: &buf)
-        FfiConverterOptionUInt64.write(value.expiresAtMs, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeCount_lift(_ buf: RustBuffer) throws -> Count {
-    return try FfiConverterTypeCount.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeCount_lower(_ value: Count) -> RustBuffer {
-    return FfiConverterTypeCount.lower(value)
-}
-
-
-/**
  * See [`annulet::Entry`].
  */
 public struct Entry: Equatable, Hashable {
@@ -3437,140 +2611,6 @@ public func FfiConverterTypeEntry_lift(_ buf: RustBuffer) throws -> Entry {
 #endif
 @Sendable public func FfiConverterTypeEntry_lower(_ value: Entry) -> RustBuffer {
     return FfiConverterTypeEntry.lower(value)
-}
-
-
-/**
- * See [`facade::FillOptions`].
- */
-public struct FillOptions: Equatable, Hashable {
-    public var ttlMs: Double?
-    public var locks: String?
-    public var waitMs: Double?
-    public var level: String?
-    public var timeoutMs: Double?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(ttlMs: Double?, locks: String?, waitMs: Double?, level: String?, timeoutMs: Double?) {
-        self.ttlMs = ttlMs
-        self.locks = locks
-        self.waitMs = waitMs
-        self.level = level
-        self.timeoutMs = timeoutMs
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension FillOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeFillOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> FillOptions {
-        return
-            try FillOptions(
-                ttlMs: FfiConverterOptionDouble.read(from: &buf), 
-                locks: FfiConverterOptionString.read(from: &buf), 
-                waitMs: FfiConverterOptionDouble.read(from: &buf), 
-                level: FfiConverterOptionString.read(from: &buf), 
-                timeoutMs: FfiConverterOptionDouble.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: FillOptions, into buf: inout [UInt8]) {
-        FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
-        FfiConverterOptionString.write(value.locks, into: &buf)
-        FfiConverterOptionDouble.write(value.waitMs, into: &buf)
-        FfiConverterOptionString.write(value.level, into: &buf)
-        FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeFillOptions_lift(_ buf: RustBuffer) throws -> FillOptions {
-    return try FfiConverterTypeFillOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeFillOptions_lower(_ value: FillOptions) -> RustBuffer {
-    return FfiConverterTypeFillOptions.lower(value)
-}
-
-
-/**
- * See [`facade::IncrementOptions`].
- */
-public struct IncrementOptions: Equatable, Hashable {
-    public var ttlMs: Double?
-    public var expiresAtMs: Double?
-    public var timeoutMs: Double?
-    public var mustExist: Bool
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(ttlMs: Double?, expiresAtMs: Double?, timeoutMs: Double?, mustExist: Bool) {
-        self.ttlMs = ttlMs
-        self.expiresAtMs = expiresAtMs
-        self.timeoutMs = timeoutMs
-        self.mustExist = mustExist
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension IncrementOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeIncrementOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> IncrementOptions {
-        return
-            try IncrementOptions(
-                ttlMs: FfiConverterOptionDouble.read(from: &buf), 
-                expiresAtMs: FfiConverterOptionDouble.read(from: &buf), 
-                timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                mustExist: FfiConverterBool.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: IncrementOptions, into buf: inout [UInt8]) {
-        FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
-        FfiConverterOptionDouble.write(value.expiresAtMs, into: &buf)
-        FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
-        FfiConverterBool.write(value.mustExist, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeIncrementOptions_lift(_ buf: RustBuffer) throws -> IncrementOptions {
-    return try FfiConverterTypeIncrementOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeIncrementOptions_lower(_ value: IncrementOptions) -> RustBuffer {
-    return FfiConverterTypeIncrementOptions.lower(value)
 }
 
 
@@ -4018,91 +3058,6 @@ public func FfiConverterTypeScanEntry_lift(_ buf: RustBuffer) throws -> ScanEntr
 
 
 /**
- * See [`facade::ScanOptions`].
- */
-public struct ScanOptions: Equatable, Hashable {
-    public var keysOnly: Bool
-    public var pageEntries: Int64?
-    public var cursor: String?
-    public var level: String?
-    public var timeoutMs: Double?
-    public var prefix: Data?
-    public var startAfter: Data?
-    public var reverse: Bool
-    public var limit: Int64?
-
-    // Default memberwise initializers are never public by default, so we
-    // declare one manually.
-    public init(keysOnly: Bool, pageEntries: Int64?, cursor: String?, level: String?, timeoutMs: Double?, prefix: Data?, startAfter: Data?, reverse: Bool, limit: Int64?) {
-        self.keysOnly = keysOnly
-        self.pageEntries = pageEntries
-        self.cursor = cursor
-        self.level = level
-        self.timeoutMs = timeoutMs
-        self.prefix = prefix
-        self.startAfter = startAfter
-        self.reverse = reverse
-        self.limit = limit
-    }
-
-    
-
-    
-}
-
-#if compiler(>=6)
-extension ScanOptions: Sendable {}
-#endif
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public struct FfiConverterTypeScanOptions: FfiConverterRustBuffer {
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> ScanOptions {
-        return
-            try ScanOptions(
-                keysOnly: FfiConverterBool.read(from: &buf), 
-                pageEntries: FfiConverterOptionInt64.read(from: &buf), 
-                cursor: FfiConverterOptionString.read(from: &buf), 
-                level: FfiConverterOptionString.read(from: &buf), 
-                timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
-                prefix: FfiConverterOptionData.read(from: &buf), 
-                startAfter: FfiConverterOptionData.read(from: &buf), 
-                reverse: FfiConverterBool.read(from: &buf), 
-                limit: FfiConverterOptionInt64.read(from: &buf)
-        )
-    }
-
-    public static func write(_ value: ScanOptions, into buf: inout [UInt8]) {
-        FfiConverterBool.write(value.keysOnly, into: &buf)
-        FfiConverterOptionInt64.write(value.pageEntries, into: &buf)
-        FfiConverterOptionString.write(value.cursor, into: &buf)
-        FfiConverterOptionString.write(value.level, into: &buf)
-        FfiConverterOptionDouble.write(value.timeoutMs, into: &buf)
-        FfiConverterOptionData.write(value.prefix, into: &buf)
-        FfiConverterOptionData.write(value.startAfter, into: &buf)
-        FfiConverterBool.write(value.reverse, into: &buf)
-        FfiConverterOptionInt64.write(value.limit, into: &buf)
-    }
-}
-
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-public func FfiConverterTypeScanOptions_lift(_ buf: RustBuffer) throws -> ScanOptions {
-    return try FfiConverterTypeScanOptions.lift(buf)
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-@Sendable public func FfiConverterTypeScanOptions_lower(_ value: ScanOptions) -> RustBuffer {
-    return FfiConverterTypeScanOptions.lower(value)
-}
-
-
-/**
  * See [`facade::WriteOptions`].
  */
 public struct WriteOptions: Equatable, Hashable {
@@ -4111,17 +3066,15 @@ public struct WriteOptions: Equatable, Hashable {
     public var ttlMs: Double?
     public var expiresAtMs: Double?
     public var context: Data?
-    public var keepTtl: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(level: String?, timeoutMs: Double?, ttlMs: Double?, expiresAtMs: Double?, context: Data?, keepTtl: Bool) {
+    public init(level: String?, timeoutMs: Double?, ttlMs: Double?, expiresAtMs: Double?, context: Data?) {
         self.level = level
         self.timeoutMs = timeoutMs
         self.ttlMs = ttlMs
         self.expiresAtMs = expiresAtMs
         self.context = context
-        self.keepTtl = keepTtl
     }
 
     
@@ -4144,8 +3097,7 @@ public struct FfiConverterTypeWriteOptions: FfiConverterRustBuffer {
                 timeoutMs: FfiConverterOptionDouble.read(from: &buf), 
                 ttlMs: FfiConverterOptionDouble.read(from: &buf), 
                 expiresAtMs: FfiConverterOptionDouble.read(from: &buf), 
-                context: FfiConverterOptionData.read(from: &buf), 
-                keepTtl: FfiConverterBool.read(from: &buf)
+                context: FfiConverterOptionData.read(from: &buf)
         )
     }
 
@@ -4155,7 +3107,6 @@ public struct FfiConverterTypeWriteOptions: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
         FfiConverterOptionDouble.write(value.expiresAtMs, into: &buf)
         FfiConverterOptionData.write(value.context, into: &buf)
-        FfiConverterBool.write(value.keepTtl, into: &buf)
     }
 }
 
@@ -4238,6 +3189,131 @@ public func FfiConverterTypeWritten_lift(_ buf: RustBuffer) throws -> Written {
 @Sendable public func FfiConverterTypeWritten_lower(_ value: Written) -> RustBuffer {
     return FfiConverterTypeWritten.lower(value)
 }
+
+
+/**
+ * An argument that is set. Durations and times are numbers of milliseconds.
+ */
+
+public enum Argument: Equatable, Hashable {
+    
+    case bytes(Data
+    )
+    case text(String
+    )
+    case texts([String]
+    )
+    case pairs([String: String]
+    )
+    case number(Double
+    )
+    case integer(Int64
+    )
+    case flag(Bool
+    )
+
+
+
+
+
+}
+
+#if compiler(>=6)
+extension Argument: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeArgument: FfiConverterRustBuffer {
+    typealias SwiftType = Argument
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> Argument {
+        let variant: Int32 = try readInt(&buf)
+        switch variant {
+        
+        case 1: return .bytes(try FfiConverterData.read(from: &buf)
+        )
+        
+        case 2: return .text(try FfiConverterString.read(from: &buf)
+        )
+        
+        case 3: return .texts(try FfiConverterSequenceString.read(from: &buf)
+        )
+        
+        case 4: return .pairs(try FfiConverterDictionaryStringString.read(from: &buf)
+        )
+        
+        case 5: return .number(try FfiConverterDouble.read(from: &buf)
+        )
+        
+        case 6: return .integer(try FfiConverterInt64.read(from: &buf)
+        )
+        
+        case 7: return .flag(try FfiConverterBool.read(from: &buf)
+        )
+        
+        default: throw UniffiInternalError.unexpectedEnumCase
+        }
+    }
+
+    public static func write(_ value: Argument, into buf: inout [UInt8]) {
+        switch value {
+        
+        
+        case let .bytes(v1):
+            writeInt(&buf, Int32(1))
+            FfiConverterData.write(v1, into: &buf)
+            
+        
+        case let .text(v1):
+            writeInt(&buf, Int32(2))
+            FfiConverterString.write(v1, into: &buf)
+            
+        
+        case let .texts(v1):
+            writeInt(&buf, Int32(3))
+            FfiConverterSequenceString.write(v1, into: &buf)
+            
+        
+        case let .pairs(v1):
+            writeInt(&buf, Int32(4))
+            FfiConverterDictionaryStringString.write(v1, into: &buf)
+            
+        
+        case let .number(v1):
+            writeInt(&buf, Int32(5))
+            FfiConverterDouble.write(v1, into: &buf)
+            
+        
+        case let .integer(v1):
+            writeInt(&buf, Int32(6))
+            FfiConverterInt64.write(v1, into: &buf)
+            
+        
+        case let .flag(v1):
+            writeInt(&buf, Int32(7))
+            FfiConverterBool.write(v1, into: &buf)
+            
+        }
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeArgument_lift(_ buf: RustBuffer) throws -> Argument {
+    return try FfiConverterTypeArgument.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+@Sendable public func FfiConverterTypeArgument_lower(_ value: Argument) -> RustBuffer {
+    return FfiConverterTypeArgument.lower(value)
+}
+
 
 
 /**
@@ -4466,6 +3542,179 @@ public func FfiConverterTypeRead_lift(_ buf: RustBuffer) throws -> Read {
 
 
 /**
+ * See [`facade::Reply`].
+ */
+
+public enum Reply {
+    
+    case nothing
+    case flag(Bool
+    )
+    case integer(Int64
+    )
+    case count(Int64,UInt64?
+    )
+    case written(Written?
+    )
+    case resolved(Resolved
+    )
+    case merging(Merging
+    )
+    case update(Update
+    )
+    case lock(Lock
+    )
+    case policy(BucketPolicy
+    )
+    case policies([BucketPolicy]
+    )
+    case moveStatus(BucketMoveStatus
+    )
+
+
+
+
+
+}
+
+#if compiler(>=6)
+extension Reply: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeReply: FfiConverterRustBuffer {
+    typealias SwiftType = Reply
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> Reply {
+        let variant: Int32 = try readInt(&buf)
+        switch variant {
+        
+        case 1: return .nothing
+        
+        case 2: return .flag(try FfiConverterBool.read(from: &buf)
+        )
+        
+        case 3: return .integer(try FfiConverterInt64.read(from: &buf)
+        )
+        
+        case 4: return .count(try FfiConverterInt64.read(from: &buf), try FfiConverterOptionUInt64.read(from: &buf)
+        )
+        
+        case 5: return .written(try FfiConverterOptionTypeWritten.read(from: &buf)
+        )
+        
+        case 6: return .resolved(try FfiConverterTypeResolved.read(from: &buf)
+        )
+        
+        case 7: return .merging(try FfiConverterTypeMerging.read(from: &buf)
+        )
+        
+        case 8: return .update(try FfiConverterTypeUpdate.read(from: &buf)
+        )
+        
+        case 9: return .lock(try FfiConverterTypeLock.read(from: &buf)
+        )
+        
+        case 10: return .policy(try FfiConverterTypeBucketPolicy.read(from: &buf)
+        )
+        
+        case 11: return .policies(try FfiConverterSequenceTypeBucketPolicy.read(from: &buf)
+        )
+        
+        case 12: return .moveStatus(try FfiConverterTypeBucketMoveStatus.read(from: &buf)
+        )
+        
+        default: throw UniffiInternalError.unexpectedEnumCase
+        }
+    }
+
+    public static func write(_ value: Reply, into buf: inout [UInt8]) {
+        switch value {
+        
+        
+        case .nothing:
+            writeInt(&buf, Int32(1))
+        
+        
+        case let .flag(v1):
+            writeInt(&buf, Int32(2))
+            FfiConverterBool.write(v1, into: &buf)
+            
+        
+        case let .integer(v1):
+            writeInt(&buf, Int32(3))
+            FfiConverterInt64.write(v1, into: &buf)
+            
+        
+        case let .count(v1,v2):
+            writeInt(&buf, Int32(4))
+            FfiConverterInt64.write(v1, into: &buf)
+            FfiConverterOptionUInt64.write(v2, into: &buf)
+            
+        
+        case let .written(v1):
+            writeInt(&buf, Int32(5))
+            FfiConverterOptionTypeWritten.write(v1, into: &buf)
+            
+        
+        case let .resolved(v1):
+            writeInt(&buf, Int32(6))
+            FfiConverterTypeResolved.write(v1, into: &buf)
+            
+        
+        case let .merging(v1):
+            writeInt(&buf, Int32(7))
+            FfiConverterTypeMerging.write(v1, into: &buf)
+            
+        
+        case let .update(v1):
+            writeInt(&buf, Int32(8))
+            FfiConverterTypeUpdate.write(v1, into: &buf)
+            
+        
+        case let .lock(v1):
+            writeInt(&buf, Int32(9))
+            FfiConverterTypeLock.write(v1, into: &buf)
+            
+        
+        case let .policy(v1):
+            writeInt(&buf, Int32(10))
+            FfiConverterTypeBucketPolicy.write(v1, into: &buf)
+            
+        
+        case let .policies(v1):
+            writeInt(&buf, Int32(11))
+            FfiConverterSequenceTypeBucketPolicy.write(v1, into: &buf)
+            
+        
+        case let .moveStatus(v1):
+            writeInt(&buf, Int32(12))
+            FfiConverterTypeBucketMoveStatus.write(v1, into: &buf)
+            
+        }
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeReply_lift(_ buf: RustBuffer) throws -> Reply {
+    return try FfiConverterTypeReply.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+@Sendable public func FfiConverterTypeReply_lower(_ value: Reply) -> RustBuffer {
+    return FfiConverterTypeReply.lower(value)
+}
+
+
+
+/**
  * See [`annulet::Resolved`].
  */
 
@@ -4645,30 +3894,6 @@ fileprivate struct FfiConverterOptionUInt64: FfiConverterRustBuffer {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-fileprivate struct FfiConverterOptionInt64: FfiConverterRustBuffer {
-    typealias SwiftType = Int64?
-
-    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
-        guard let value = value else {
-            writeInt(&buf, Int8(0))
-            return
-        }
-        writeInt(&buf, Int8(1))
-        FfiConverterInt64.write(value, into: &buf)
-    }
-
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
-        switch try readInt(&buf) as Int8 {
-        case 0: return nil
-        case 1: return try FfiConverterInt64.read(from: &buf)
-        default: throw UniffiInternalError.unexpectedOptionalTag
-        }
-    }
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
 fileprivate struct FfiConverterOptionDouble: FfiConverterRustBuffer {
     typealias SwiftType = Double?
 
@@ -4685,30 +3910,6 @@ fileprivate struct FfiConverterOptionDouble: FfiConverterRustBuffer {
         switch try readInt(&buf) as Int8 {
         case 0: return nil
         case 1: return try FfiConverterDouble.read(from: &buf)
-        default: throw UniffiInternalError.unexpectedOptionalTag
-        }
-    }
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-fileprivate struct FfiConverterOptionBool: FfiConverterRustBuffer {
-    typealias SwiftType = Bool?
-
-    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
-        guard let value = value else {
-            writeInt(&buf, Int8(0))
-            return
-        }
-        writeInt(&buf, Int8(1))
-        FfiConverterBool.write(value, into: &buf)
-    }
-
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
-        switch try readInt(&buf) as Int8 {
-        case 0: return nil
-        case 1: return try FfiConverterBool.read(from: &buf)
         default: throw UniffiInternalError.unexpectedOptionalTag
         }
     }
@@ -4861,30 +4062,6 @@ fileprivate struct FfiConverterOptionTypeRead: FfiConverterRustBuffer {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
-fileprivate struct FfiConverterOptionSequenceString: FfiConverterRustBuffer {
-    typealias SwiftType = [String]?
-
-    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
-        guard let value = value else {
-            writeInt(&buf, Int8(0))
-            return
-        }
-        writeInt(&buf, Int8(1))
-        FfiConverterSequenceString.write(value, into: &buf)
-    }
-
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
-        switch try readInt(&buf) as Int8 {
-        case 0: return nil
-        case 1: return try FfiConverterSequenceString.read(from: &buf)
-        default: throw UniffiInternalError.unexpectedOptionalTag
-        }
-    }
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
 fileprivate struct FfiConverterOptionSequenceData: FfiConverterRustBuffer {
     typealias SwiftType = [Data]?
 
@@ -4901,30 +4078,6 @@ fileprivate struct FfiConverterOptionSequenceData: FfiConverterRustBuffer {
         switch try readInt(&buf) as Int8 {
         case 0: return nil
         case 1: return try FfiConverterSequenceData.read(from: &buf)
-        default: throw UniffiInternalError.unexpectedOptionalTag
-        }
-    }
-}
-
-#if swift(>=5.8)
-@_documentation(visibility: private)
-#endif
-fileprivate struct FfiConverterOptionDictionaryStringString: FfiConverterRustBuffer {
-    typealias SwiftType = [String: String]?
-
-    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
-        guard let value = value else {
-            writeInt(&buf, Int8(0))
-            return
-        }
-        writeInt(&buf, Int8(1))
-        FfiConverterDictionaryStringString.write(value, into: &buf)
-    }
-
-    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
-        switch try readInt(&buf) as Int8 {
-        case 0: return nil
-        case 1: return try FfiConverterDictionaryStringString.read(from: &buf)
         default: throw UniffiInternalError.unexpectedOptionalTag
         }
     }
@@ -5181,6 +4334,32 @@ fileprivate struct FfiConverterDictionaryStringString: FfiConverterRustBuffer {
         return dict
     }
 }
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+fileprivate struct FfiConverterDictionaryStringTypeArgument: FfiConverterRustBuffer {
+    public static func write(_ value: [String: Argument], into buf: inout [UInt8]) {
+        let len = Int32(value.count)
+        writeInt(&buf, len)
+        for (key, value) in value {
+            FfiConverterString.write(key, into: &buf)
+            FfiConverterTypeArgument.write(value, into: &buf)
+        }
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> [String: Argument] {
+        let len: Int32 = try readInt(&buf)
+        var dict = [String: Argument]()
+        dict.reserveCapacity(Int(len))
+        for _ in 0..<len {
+            let key = try FfiConverterString.read(from: &buf)
+            let value = try FfiConverterTypeArgument.read(from: &buf)
+            dict[key] = value
+        }
+        return dict
+    }
+}
 private let UNIFFI_RUST_FUTURE_POLL_READY: Int8 = 0
 private let UNIFFI_RUST_FUTURE_POLL_WAKE: Int8 = 1
 
@@ -5229,11 +4408,11 @@ fileprivate func uniffiFutureContinuationCallback(handle: UInt64, pollResult: In
         print("uniffiFutureContinuationCallback invalid handle")
     }
 }
-public func connect(token: Token, options: ConnectOptions)async throws  -> Client  {
+public func connect(token: Token, options: [String: Argument])async throws  -> Client  {
     return
         try  await uniffiRustCallAsync(
             rustFutureFunc: {
-                uniffi_annulet_swift_fn_func_connect(FfiConverterTypeToken_lower(token),FfiConverterTypeConnectOptions_lower(options)
+                uniffi_annulet_swift_fn_func_connect(FfiConverterTypeToken_lower(token),FfiConverterDictionaryStringTypeArgument.lower(options)
                 )
             },
             pollFunc: ffi_annulet_swift_rust_future_poll_u64,
@@ -5299,7 +4478,7 @@ private let initializationResult: InitializationResult = {
     if bindings_contract_version != scaffolding_contract_version {
         return InitializationResult.contractVersionMismatch
     }
-    if (uniffi_annulet_swift_checksum_func_connect() != 12688) {
+    if (uniffi_annulet_swift_checksum_func_connect() != 30531) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_func_take_logs() != 637) {
@@ -5317,46 +4496,19 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_func_set_of() != 15006) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_fill() != 35233) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_merge() != 38583) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 53890) {
+    if (uniffi_annulet_swift_checksum_method_bucket_begin_fill() != 20670) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_cached() != 45523) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_clear() != 43830) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete() != 10793) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_group() != 38846) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_if_version() != 30758) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_delete_prefix() != 8250) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_exists() != 52339) {
+    if (uniffi_annulet_swift_checksum_method_bucket_call() != 17897) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_get() != 44357) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_hit() != 56725) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_increment() != 9235) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_lock() != 30896) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_multi_delete() != 24647) {
@@ -5371,22 +4523,7 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_bucket_put() != 60659) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_absent() != 25089) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_put_if_version() != 29865) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_remove() != 49627) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_resolve() != 8307) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 10760) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_bucket_touch() != 43989) {
+    if (uniffi_annulet_swift_checksum_method_bucket_scan() != 2252) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_watch() != 33301) {
@@ -5395,40 +4532,16 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_client_bucket() != 61274) {
         return InitializationResult.apiChecksumMismatch
     }
-    if (uniffi_annulet_swift_checksum_method_client_bucket_move_status() != 18646) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_buckets() != 17389) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_cancel_bucket_move() != 6282) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_create_bucket() != 29050) {
+    if (uniffi_annulet_swift_checksum_method_client_call() != 10473) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_default_bucket() != 46326) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_delete_bucket() != 8413) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets() != 14441) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_erasure_status() != 20895) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_move_bucket() != 11863) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_session() != 30056) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_session_from() != 44940) {
-        return InitializationResult.apiChecksumMismatch
-    }
-    if (uniffi_annulet_swift_checksum_method_client_set_bucket() != 41224) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_shutdown() != 63325) {

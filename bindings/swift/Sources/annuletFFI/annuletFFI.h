@@ -255,17 +255,7 @@ void uniffi_annulet_swift_fn_free_bucket(uint64_t handle, RustCallStatus *_Nonnu
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_FILL
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_FILL
-uint64_t uniffi_annulet_swift_fn_method_bucket_begin_fill(uint64_t ptr, RustBuffer key, RustBuffer options, RustCallStatus *_Nonnull out_status
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_MERGE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_MERGE
-uint64_t uniffi_annulet_swift_fn_method_bucket_begin_merge(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_UPDATE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_BEGIN_UPDATE
-uint64_t uniffi_annulet_swift_fn_method_bucket_begin_update(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
+uint64_t uniffi_annulet_swift_fn_method_bucket_begin_fill(uint64_t ptr, RustBuffer request, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CACHED
@@ -273,34 +263,9 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_begin_update(uint64_t ptr, uint64
 uint64_t uniffi_annulet_swift_fn_method_bucket_cached(uint64_t ptr, double max_stale_ms, double max_bytes, RustCallStatus *_Nonnull out_status
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CLEAR
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CLEAR
-uint64_t uniffi_annulet_swift_fn_method_bucket_clear(uint64_t ptr, uint64_t token, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE
-uint64_t uniffi_annulet_swift_fn_method_bucket_delete(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_GROUP
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_GROUP
-uint64_t uniffi_annulet_swift_fn_method_bucket_delete_group(uint64_t ptr, uint64_t token, RustBuffer group, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_IF_VERSION
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_IF_VERSION
-uint64_t uniffi_annulet_swift_fn_method_bucket_delete_if_version(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer version, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_PREFIX
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_DELETE_PREFIX
-uint64_t uniffi_annulet_swift_fn_method_bucket_delete_prefix(uint64_t ptr, uint64_t token, RustBuffer prefix, int8_t across_groups, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_EXISTS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_EXISTS
-uint64_t uniffi_annulet_swift_fn_method_bucket_exists(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CALL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CALL
+uint64_t uniffi_annulet_swift_fn_method_bucket_call(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer request
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_GET
@@ -311,16 +276,6 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_get(uint64_t ptr, uint64_t token,
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_HIT
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_HIT
 RustBuffer uniffi_annulet_swift_fn_method_bucket_hit(uint64_t ptr, RustBuffer key, RustBuffer options, RustCallStatus *_Nonnull out_status
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_INCREMENT
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_INCREMENT
-uint64_t uniffi_annulet_swift_fn_method_bucket_increment(uint64_t ptr, uint64_t token, RustBuffer key, int64_t by, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_LOCK
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_LOCK
-uint64_t uniffi_annulet_swift_fn_method_bucket_lock(uint64_t ptr, uint64_t token, RustBuffer name, double ttl_ms, RustBuffer timeout_ms
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_MULTI_DELETE
@@ -343,34 +298,9 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_multi_put(uint64_t ptr, uint64_t 
 uint64_t uniffi_annulet_swift_fn_method_bucket_put(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer value, RustBuffer options
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_PUT_IF_ABSENT
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_PUT_IF_ABSENT
-uint64_t uniffi_annulet_swift_fn_method_bucket_put_if_absent(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer value, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_PUT_IF_VERSION
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_PUT_IF_VERSION
-uint64_t uniffi_annulet_swift_fn_method_bucket_put_if_version(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer value, RustBuffer version, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_REMOVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_REMOVE
-uint64_t uniffi_annulet_swift_fn_method_bucket_remove(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_RESOLVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_RESOLVE
-uint64_t uniffi_annulet_swift_fn_method_bucket_resolve(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer op_id
-);
-#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_SCAN
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_SCAN
-uint64_t uniffi_annulet_swift_fn_method_bucket_scan(uint64_t ptr, RustBuffer options, RustCallStatus *_Nonnull out_status
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_TOUCH
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_TOUCH
-uint64_t uniffi_annulet_swift_fn_method_bucket_touch(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
+uint64_t uniffi_annulet_swift_fn_method_bucket_scan(uint64_t ptr, RustBuffer request, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_WATCH
@@ -393,49 +323,14 @@ void uniffi_annulet_swift_fn_free_client(uint64_t handle, RustCallStatus *_Nonnu
 uint64_t uniffi_annulet_swift_fn_method_client_bucket(uint64_t ptr, RustBuffer name, RustCallStatus *_Nonnull out_status
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKET_MOVE_STATUS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKET_MOVE_STATUS
-uint64_t uniffi_annulet_swift_fn_method_client_bucket_move_status(uint64_t ptr, uint64_t token, RustBuffer name
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKETS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_BUCKETS
-uint64_t uniffi_annulet_swift_fn_method_client_buckets(uint64_t ptr, uint64_t token
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CANCEL_BUCKET_MOVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CANCEL_BUCKET_MOVE
-uint64_t uniffi_annulet_swift_fn_method_client_cancel_bucket_move(uint64_t ptr, uint64_t token, RustBuffer name
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CREATE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CREATE_BUCKET
-uint64_t uniffi_annulet_swift_fn_method_client_create_bucket(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer options
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CALL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_CALL
+uint64_t uniffi_annulet_swift_fn_method_client_call(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer request
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DEFAULT_BUCKET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DEFAULT_BUCKET
 RustBuffer uniffi_annulet_swift_fn_method_client_default_bucket(uint64_t ptr, RustCallStatus *_Nonnull out_status
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DELETE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_DELETE_BUCKET
-uint64_t uniffi_annulet_swift_fn_method_client_delete_bucket(uint64_t ptr, uint64_t token, RustBuffer name
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASE_DELETED_BUCKETS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASE_DELETED_BUCKETS
-uint64_t uniffi_annulet_swift_fn_method_client_erase_deleted_buckets(uint64_t ptr, uint64_t token
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASURE_STATUS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_ERASURE_STATUS
-uint64_t uniffi_annulet_swift_fn_method_client_erasure_status(uint64_t ptr, uint64_t token
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_MOVE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_MOVE_BUCKET
-uint64_t uniffi_annulet_swift_fn_method_client_move_bucket(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer options
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SESSION
@@ -446,11 +341,6 @@ uint64_t uniffi_annulet_swift_fn_method_client_session(uint64_t ptr, RustCallSta
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SESSION_FROM
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SESSION_FROM
 uint64_t uniffi_annulet_swift_fn_method_client_session_from(uint64_t ptr, ForeignBytes token, RustCallStatus *_Nonnull out_status
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SET_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SET_BUCKET
-uint64_t uniffi_annulet_swift_fn_method_client_set_bucket(uint64_t ptr, uint64_t token, RustBuffer name, RustBuffer changes
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_CLIENT_SHUTDOWN
@@ -972,57 +862,15 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_begin_fill(void
     
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_MERGE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_MERGE
-uint16_t uniffi_annulet_swift_checksum_method_bucket_begin_merge(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_UPDATE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_BEGIN_UPDATE
-uint16_t uniffi_annulet_swift_checksum_method_bucket_begin_update(void
-    
-);
-#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CACHED
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CACHED
 uint16_t uniffi_annulet_swift_checksum_method_bucket_cached(void
     
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CLEAR
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CLEAR
-uint16_t uniffi_annulet_swift_checksum_method_bucket_clear(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE
-uint16_t uniffi_annulet_swift_checksum_method_bucket_delete(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_GROUP
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_GROUP
-uint16_t uniffi_annulet_swift_checksum_method_bucket_delete_group(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_IF_VERSION
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_IF_VERSION
-uint16_t uniffi_annulet_swift_checksum_method_bucket_delete_if_version(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_PREFIX
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_DELETE_PREFIX
-uint16_t uniffi_annulet_swift_checksum_method_bucket_delete_prefix(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_EXISTS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_EXISTS
-uint16_t uniffi_annulet_swift_checksum_method_bucket_exists(void
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CALL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CALL
+uint16_t uniffi_annulet_swift_checksum_method_bucket_call(void
     
 );
 #endif
@@ -1035,18 +883,6 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_get(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_HIT
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_HIT
 uint16_t uniffi_annulet_swift_checksum_method_bucket_hit(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_INCREMENT
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_INCREMENT
-uint16_t uniffi_annulet_swift_checksum_method_bucket_increment(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_LOCK
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_LOCK
-uint16_t uniffi_annulet_swift_checksum_method_bucket_lock(void
     
 );
 #endif
@@ -1074,39 +910,9 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_put(void
     
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_PUT_IF_ABSENT
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_PUT_IF_ABSENT
-uint16_t uniffi_annulet_swift_checksum_method_bucket_put_if_absent(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_PUT_IF_VERSION
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_PUT_IF_VERSION
-uint16_t uniffi_annulet_swift_checksum_method_bucket_put_if_version(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_REMOVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_REMOVE
-uint16_t uniffi_annulet_swift_checksum_method_bucket_remove(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_RESOLVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_RESOLVE
-uint16_t uniffi_annulet_swift_checksum_method_bucket_resolve(void
-    
-);
-#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_SCAN
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_SCAN
 uint16_t uniffi_annulet_swift_checksum_method_bucket_scan(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_TOUCH
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_TOUCH
-uint16_t uniffi_annulet_swift_checksum_method_bucket_touch(void
     
 );
 #endif
@@ -1122,57 +928,15 @@ uint16_t uniffi_annulet_swift_checksum_method_client_bucket(void
     
 );
 #endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKET_MOVE_STATUS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKET_MOVE_STATUS
-uint16_t uniffi_annulet_swift_checksum_method_client_bucket_move_status(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKETS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_BUCKETS
-uint16_t uniffi_annulet_swift_checksum_method_client_buckets(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CANCEL_BUCKET_MOVE
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CANCEL_BUCKET_MOVE
-uint16_t uniffi_annulet_swift_checksum_method_client_cancel_bucket_move(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CREATE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CREATE_BUCKET
-uint16_t uniffi_annulet_swift_checksum_method_client_create_bucket(void
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CALL
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_CALL
+uint16_t uniffi_annulet_swift_checksum_method_client_call(void
     
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DEFAULT_BUCKET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DEFAULT_BUCKET
 uint16_t uniffi_annulet_swift_checksum_method_client_default_bucket(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DELETE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_DELETE_BUCKET
-uint16_t uniffi_annulet_swift_checksum_method_client_delete_bucket(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASE_DELETED_BUCKETS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASE_DELETED_BUCKETS
-uint16_t uniffi_annulet_swift_checksum_method_client_erase_deleted_buckets(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASURE_STATUS
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_ERASURE_STATUS
-uint16_t uniffi_annulet_swift_checksum_method_client_erasure_status(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_MOVE_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_MOVE_BUCKET
-uint16_t uniffi_annulet_swift_checksum_method_client_move_bucket(void
     
 );
 #endif
@@ -1185,12 +949,6 @@ uint16_t uniffi_annulet_swift_checksum_method_client_session(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_SESSION_FROM
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_SESSION_FROM
 uint16_t uniffi_annulet_swift_checksum_method_client_session_from(void
-    
-);
-#endif
-#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_SET_BUCKET
-#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_CLIENT_SET_BUCKET
-uint16_t uniffi_annulet_swift_checksum_method_client_set_bucket(void
     
 );
 #endif
