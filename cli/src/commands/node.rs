@@ -161,7 +161,7 @@ async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result
     let view = client.newest_view().await?;
     let old = find(&view, &args.old)?;
     let new = find(&view, &args.new)?;
-    if old.id == new.id || new.state.is_departing() {
+    if old.id == new.id || new.state.is_to_go() {
         let why = format!(
             "node {} cannot replace node {}: the replacement must be a different node that is \
              neither leaving nor lost",
@@ -183,7 +183,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     let member = find(&view, &args.node)?;
     let id = member.id;
     let mut warnings = Vec::new();
-    if !member.state.is_departing() {
+    if !member.state.is_to_go() {
         let change = RingChange::Leave(id);
         warnings = (args.redundancy).plan(client, change, common.json).await?;
     }
@@ -195,7 +195,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         object["warnings"] = json!(warnings);
         output::json(&object)
     };
-    let member = if member.state.is_departing() {
+    let member = if member.state.is_to_go() {
         // The node is already leaving, for example because the command was repeated.
         Some(member.clone())
     } else {
@@ -221,7 +221,7 @@ async fn cancel_leave(client: &Client, node: &str, common: &Common) -> Result<Ex
     let view = client.newest_view().await?;
     let member = find(&view, node)?;
     // The command may have been repeated.
-    if member.state.is_departing() {
+    if member.state.is_to_go() {
         client.cancel_removal(member.id).await.map_err(refused)?;
     }
     show(Some(member), member.id, "stays", common)?;
@@ -277,7 +277,7 @@ async fn set_maintenance(
         "is not in maintenance"
     };
     show(member, id, result, common)?;
-    if on && member.is_none_or(|member| member.state.is_departing()) {
+    if on && member.is_none_or(|member| member.state.is_to_go()) {
         output::note(
             "the node is already being decommissioned: to stop that, run `annulet node leave \
              --cancel`",

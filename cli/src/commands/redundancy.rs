@@ -86,10 +86,7 @@ pub(super) fn confirm(
 /// One line for each region that loses a zone, and then has too few to separate the replicas.
 fn of_zones(view: &View, plan: &RebalancePlan) -> Vec<String> {
     let lines = plan.zones.iter().filter_map(|after| {
-        let staying = view
-            .members
-            .iter()
-            .filter(|node| !node.state.is_departing());
+        let staying = view.members.iter().filter(|node| !node.state.is_to_go());
         let here = staying.filter(|node| node.region == after.region);
         let before: BTreeSet<_> = here.map(|node| &node.zone).collect();
         (after.zones < before.len() && after.shared > 0).then(|| {
@@ -122,10 +119,7 @@ pub(super) fn of_cancel(view: &View, number: u32) -> Option<String> {
 
 /// One line for each region that this change leaves with too few nodes.
 fn warnings(leaving: &[NodeId], view: &View) -> Vec<String> {
-    let members = view
-        .members
-        .iter()
-        .filter(|node| !node.state.is_departing());
+    let members = view.members.iter().filter(|node| !node.state.is_to_go());
     let (removed, staying): (Vec<_>, Vec<_>) = members.partition(|node| leaving.contains(&node.id));
     // The cluster refuses to remove its last node.
     if staying.is_empty() {

@@ -52,7 +52,7 @@ named! {
 impl MemberState {
     /// Whether the node is giving up all its partitions, because it is leaving or lost.
     #[must_use]
-    pub fn is_departing(self) -> bool {
+    pub fn is_to_go(self) -> bool {
         match self {
             Self::Joining | Self::Active => false,
             Self::Leaving | Self::Lost => true,

@@ -201,7 +201,7 @@ impl<'a> RegionPart<'a> {
         Some(Self {
             node,
             capacity: members.map(|one| u64::from(one.capacity)).sum(),
-            is_rebalancing: node.state.is_departing() || view.table.joint.iter().any(gains),
+            is_rebalancing: node.state.is_to_go() || view.table.joint.iter().any(gains),
         })
     }
 

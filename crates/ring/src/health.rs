@@ -185,7 +185,7 @@ pub fn broken_link(view: &View, peer: NodeId) -> Finding {
 fn corrupt_source(view: &View, id: NodeId) -> Finding {
     let step = if view
         .member(id)
-        .is_some_and(|member| member.state.is_departing())
+        .is_some_and(|member| member.state.is_to_go())
     {
         "stop it once nothing else is moving; the status then shows what would be lost and how to \
          continue"

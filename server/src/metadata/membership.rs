@@ -124,7 +124,7 @@ pub(crate) fn predecessor(view: &View, node: NodeId, address: &str) -> Option<No
         .members
         .iter()
         .filter(|member| member.address == address);
-    let first = there.min_by_key(|member| member.state.is_departing());
+    let first = there.min_by_key(|member| member.state.is_to_go());
     first
         .map(|member| member.id)
         .filter(|_| view.member(node).is_none())
@@ -155,7 +155,7 @@ fn next(view: &View, request: &JoinRequest) -> Next {
         // Only the recorded predecessor is remembered after the join, so any other member at this
         // address leaves first. There is one if a replacement lost its disk as well.
         let other = view.members.iter().find(|other| {
-            let is_there = other.address == request.member.address && !other.state.is_departing();
+            let is_there = other.address == request.member.address && !other.state.is_to_go();
             request.takes_address && is_there && Some(other.id) != request.predecessor
         });
         return other.map_or(Next::Join, |other| {
@@ -167,7 +167,7 @@ fn next(view: &View, request: &JoinRequest) -> Next {
     }
     let replaced = request.predecessor.into_iter().chain(request.replaces);
     let mut replaced = replaced.filter_map(|id| view.member(id));
-    match (member.state, replaced.find(|old| !old.state.is_departing())) {
+    match (member.state, replaced.find(|old| !old.state.is_to_go())) {
         (MemberState::Joining, _) => Next::Wait,
         (MemberState::Active, Some(old)) => Next::Replace(LeaveMember { id: old.id }),
         (MemberState::Active | MemberState::Leaving | MemberState::Lost, _) => Next::Nothing,
@@ -307,7 +307,7 @@ async fn join(
     let view = state.view();
     let mut silent = Vec::new();
     if request.replaced(&view).is_some() {
-        let leaving = view.members.iter().filter(|one| one.state.is_departing());
+        let leaving = view.members.iter().filter(|one| one.state.is_to_go());
         silent.extend(leaving.map(|one| one.id));
         // No node sends new epochs to one that is not a member.
         for theirs in peers::heartbeats(state, [&silent[..], &view.tip.keepers].concat()).await {

@@ -191,7 +191,7 @@ async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
 /// that it is one, so one that is down goes unnoticed.
 async fn check_not_replaced(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
     let view = state.view();
-    let staying = view.members.iter().filter(|one| !one.state.is_departing());
+    let staying = view.members.iter().filter(|one| !one.state.is_to_go());
     let heartbeats = peers::heartbeat_stream(state, &view, staying.map(|one| one.id).collect());
     let mut replacements =
         pin!(heartbeats.filter(|theirs| future::ready(theirs.replaces.contains(&node))));

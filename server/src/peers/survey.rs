@@ -160,7 +160,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let mut zone = ZoneSummary::default();
     (zone.region, zone.zone) = (member.region.clone(), member.zone.clone());
     (zone.capacity, zone.stored_bytes) = (member.capacity.into(), report.stored_bytes);
-    if !member.state.is_departing() {
+    if !member.state.is_to_go() {
         zone.spare_bytes = health.disk.map_or(0, |disk| disk.spare_bytes);
     }
     summary.zones = vec![zone];

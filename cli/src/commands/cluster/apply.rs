@@ -199,7 +199,7 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<PlannedCha
         steps.push(PlannedChange {
             server: Some(member.address.clone()),
             action: Action::Leave(member.id),
-            state: if member.state.is_departing() {
+            state: if member.state.is_to_go() {
                 ChangeState::Already
             } else {
                 ChangeState::NotTried
@@ -312,10 +312,7 @@ fn to_json(step: &PlannedChange) -> Value {
 /// Waits until the rebalance has finished and all decommissioned nodes have left.
 async fn wait(client: &Client, leaving: &[NodeId], json: bool) -> Result<(), Failure> {
     let is_over = |Check { view, progress, .. }: &Check| {
-        let is_leaving = view
-            .members
-            .iter()
-            .any(|member| member.state.is_departing());
+        let is_leaving = view.members.iter().any(|member| member.state.is_to_go());
         let is_over = follow::have_left(view, leaving)? && !is_leaving && progress.is_still();
         Ok(is_over.then_some(()))
     };

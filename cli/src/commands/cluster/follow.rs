@@ -54,7 +54,7 @@ pub(crate) async fn until<T>(
 /// success would tell the operator to stop it.
 pub(crate) fn have_left(view: &View, leaving: &[NodeId]) -> Result<bool, Failure> {
     let members: Vec<_> = leaving.iter().filter_map(|id| view.member(*id)).collect();
-    let Some(stays) = members.iter().find(|member| !member.state.is_departing()) else {
+    let Some(stays) = members.iter().find(|member| !member.state.is_to_go()) else {
         return Ok(members.is_empty());
     };
     let why = format!("the decommission of {} was cancelled", name(view, stays.id));

@@ -92,7 +92,7 @@ impl PlanArgs {
         for node in &self.leave {
             // A node that is already leaving changes no plan, and may be gone before it is made.
             let member = membership::find(view, node)?;
-            changes.extend((!member.state.is_departing()).then_some(RingChange::Leave(member.id)));
+            changes.extend((!member.state.is_to_go()).then_some(RingChange::Leave(member.id)));
         }
         changes.extend(self.list_length.map(RingChange::ListLength));
         for join in &self.join {

@@ -27,7 +27,7 @@ pub struct Rebuilds {
 impl Rebuilds {
     /// Takes a new view.
     pub fn follow(&mut self, view: &View, own: NodeId) {
-        let leaves = |node: &NodeId| view.member(*node).is_some_and(|m| m.state.is_departing());
+        let leaves = |node: &NodeId| view.member(*node).is_some_and(|m| m.state.is_to_go());
         self.dead.retain(|node| view.member(*node).is_some());
         self.leaving.clear();
         for joint in &view.table.joint {

@@ -73,7 +73,7 @@ impl Replica {
     /// after that would be lost, and clients with an older view may still send one.
     fn is_about_to_go(&self, view: &View) -> bool {
         view.member(self.node).is_none_or(|member| {
-            member.state.is_departing() && reconcile::emptied(view).contains(&self.node)
+            member.state.is_to_go() && reconcile::emptied(view).contains(&self.node)
         })
     }
 

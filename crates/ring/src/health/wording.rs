@@ -15,7 +15,7 @@ pub fn name(view: &View, id: NodeId) -> String {
     };
     let other = match successor(view, member) {
         None => String::new(),
-        Some(new) if member.state.is_departing() => format!(", replaced by node {}", new.id),
+        Some(new) if member.state.is_to_go() => format!(", replaced by node {}", new.id),
         Some(other) => format!(", shared with node {}", other.id),
     };
     format!("node {id} ({}{other})", member.address)

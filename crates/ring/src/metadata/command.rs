@@ -156,7 +156,7 @@ pub fn taken_by<'a>(
     let mut there = view.members.iter().filter(is_there);
     let is_replaced = |member: &Member| Some(member.id) == replaces;
     let takes_over = there.clone().any(is_replaced);
-    there.find(|member| !(is_replaced(member) || takes_over && member.state.is_departing()))
+    there.find(|member| !(is_replaced(member) || takes_over && member.state.is_to_go()))
 }
 
 /// The record that activates joining nodes that have the view, so that they get their share. `None`
@@ -235,7 +235,7 @@ fn member_record(
         MemberCommand::Set(set) => MemberChange::Set(changed_settings(known(set.id)?, set)),
         MemberCommand::Leave(LeaveMember { id }) => {
             let member = known(*id)?;
-            if member.state.is_departing() {
+            if member.state.is_to_go() {
                 return Err(Rejection::Conflict(format!(
                     "node {id} is already being decommissioned"
                 )));

@@ -56,10 +56,7 @@ pub(super) fn after_change(
 
 /// The sorted list of allowed regions, which must include those of all nodes that stay.
 pub(super) fn allowed(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
-    let staying = view
-        .members
-        .iter()
-        .filter(|node| !node.state.is_departing());
+    let staying = view.members.iter().filter(|node| !node.state.is_to_go());
     let used: BTreeSet<_> = staying.map(|node| node.region.as_str()).collect();
     let regions: BTreeSet<&str> = match names {
         [only] if only == ALL && !used.contains(ALL) => BTreeSet::new(),

@@ -82,10 +82,7 @@ impl AutoRemover {
             (zones.any_is_unreachable().then_some(Hold::ZoneUnreachable))
                 .or((silent.len() * 100 > allowed).then_some(Hold::TooManyUnreachable));
         let is_calm = self.calm_for_ms(outage.is_some(), after_ms, now_ms) >= after_ms;
-        for member in silent
-            .into_iter()
-            .filter(|member| !member.state.is_departing())
-        {
+        for member in silent.into_iter().filter(|member| !member.state.is_to_go()) {
             let verdict = match outage {
                 _ if settings.is_in_maintenance(member.id) => Err(Hold::Maintenance),
                 Some(outage) => Err(outage),
@@ -172,9 +169,7 @@ fn all_disks(view: &View, summary: &ClusterSummary, reported: &Disks) -> Disks {
 
 /// Whether a node's silence is worth reporting. Reports about the others could fill a summary.
 pub fn is_removable(view: &View, node: NodeId) -> bool {
-    let stays = view
-        .member(node)
-        .is_some_and(|one| !one.state.is_departing());
+    let stays = view.member(node).is_some_and(|one| !one.state.is_to_go());
     stays && !view.auto_remove().is_in_maintenance(node)
 }
 

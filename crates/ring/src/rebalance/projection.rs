@@ -109,8 +109,7 @@ impl Limit {
     /// lists grow, or a node that leaves has not reported its disk, and so is presumably dead.
     pub fn of(view: &View, changes: &[RingChange], disks: &Disks) -> Self {
         let is_missing = view.members.iter().any(|member| {
-            let leaves =
-                member.state.is_departing() || changes.contains(&RingChange::Leave(member.id));
+            let leaves = member.state.is_to_go() || changes.contains(&RingChange::Leave(member.id));
             leaves && !disks.contains_key(&member.id)
         });
         let lengths = view.table.regions.iter().map(|table| table.length.into());

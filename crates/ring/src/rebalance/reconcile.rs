@@ -406,7 +406,7 @@ fn joint(view: &View, change: ListChange) -> Option<Joint> {
 
 /// The decommissioning nodes that are in no preference list. They may still have data to drain.
 pub fn emptied(view: &View) -> Vec<NodeId> {
-    let leaves = |member: &Member| member.state.is_departing();
+    let leaves = |member: &Member| member.state.is_to_go();
     if !view.members.iter().any(leaves) {
         return Vec::new();
     }

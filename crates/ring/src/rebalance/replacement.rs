@@ -49,7 +49,7 @@ impl fmt::Display for Hold {
 /// answer. An active member that is merely down still has its copies.
 pub fn hold(view: &View, old: NodeId, silent: &[NodeId]) -> Option<Hold> {
     // An operator has already chosen to remove a member that is leaving.
-    view.member(old).filter(|old| !old.state.is_departing())?;
+    view.member(old).filter(|old| !old.state.is_to_go())?;
     let mut gone = displaced(view);
     gone.extend(silent);
     gone.remove(&old);
@@ -84,7 +84,7 @@ pub fn hold(view: &View, old: NodeId, silent: &[NodeId]) -> Option<Hold> {
 /// The member that stays at this member's address. A restart at that address would stop it.
 pub fn successor<'a>(view: &'a View, member: &Member) -> Option<&'a Member> {
     view.members.iter().find(|other| {
-        !other.state.is_departing() && other.id != member.id && other.address == member.address
+        !other.state.is_to_go() && other.id != member.id && other.address == member.address
     })
 }
 
@@ -98,8 +98,7 @@ fn displaced(view: &View) -> BTreeSet<NodeId> {
         let mut sharing = by_address[member.address.as_str()].iter();
         member.state == MemberState::Lost
             || sharing.any(|other| {
-                other.id != member.id
-                    && (member.state.is_departing() || !other.state.is_departing())
+                other.id != member.id && (member.state.is_to_go() || !other.state.is_to_go())
             })
     };
     let displaced = view.members.iter().filter(is_displaced);
@@ -109,15 +108,14 @@ fn displaced(view: &View) -> BTreeSet<NodeId> {
 /// Whether a member that `node` replaces still has partitions: one of `replaced`, or a
 /// decommissioning member at its address.
 pub fn is_unfinished(view: &View, node: NodeId, replaced: &[NodeId]) -> bool {
-    let Some(own) = view.member(node).filter(|own| !own.state.is_departing()) else {
+    let Some(own) = view.member(node).filter(|own| !own.state.is_to_go()) else {
         return false;
     };
     if replaced.is_empty() {
         return false;
     }
     let is_replaced = |member: &&Member| {
-        replaced.contains(&member.id)
-            || member.state.is_departing() && member.address == own.address
+        replaced.contains(&member.id) || member.state.is_to_go() && member.address == own.address
     };
     let mut replaced = view.members.iter().filter(is_replaced).peekable();
     replaced.peek().is_some() && {

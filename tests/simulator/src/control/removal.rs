@@ -175,11 +175,7 @@ impl Run {
     /// Takes the next step of the rebalance, with all streams complete.
     fn rebuild(&mut self, at: usize) {
         let view = &self.world.view;
-        if !view
-            .members
-            .iter()
-            .any(|member| member.state.is_departing())
-        {
+        if !view.members.iter().any(|member| member.state.is_to_go()) {
             return;
         }
         let silent = self.unreachable_from(at);

@@ -17,7 +17,7 @@ impl Command {
     fn is_granted(&self, view: &View) -> bool {
         match self {
             Self::Join { server, .. } => view.member(member(*server, 1).id).is_some(),
-            Self::Leave(id) => view.member(*id).is_none_or(|m| m.state.is_departing()),
+            Self::Leave(id) => view.member(*id).is_none_or(|m| m.state.is_to_go()),
             Self::CancelLeave(id) => view
                 .member(*id)
                 .is_none_or(|m| m.state != MemberState::Leaving),

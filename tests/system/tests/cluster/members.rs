@@ -306,7 +306,7 @@ async fn long_tier_cluster_grows_to_three_and_replaces_a_node_with_a_lost_disk()
     // The replacement loses its disk too, before the first node is removed.
     let view = until_view(&client, "the lost node is leaving", |view| {
         let member = view.member(lost);
-        member.is_none_or(|member| member.state.is_departing())
+        member.is_none_or(|member| member.state.is_to_go())
     })
     .await;
     let mut others = view.members.iter().filter(|m| m.id != lost);

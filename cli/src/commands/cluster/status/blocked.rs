@@ -38,7 +38,7 @@ impl Blocked {
         silent: &[NodeId],
     ) -> Result<Option<Self>, Error> {
         let silent: Vec<_> = silent.iter().filter_map(|id| view.member(*id)).collect();
-        if !silent.iter().any(|member| member.state.is_departing()) {
+        if !silent.iter().any(|member| member.state.is_to_go()) {
             return Ok(None);
         }
         let mut to_go = Vec::new();
@@ -161,10 +161,7 @@ fn local_moves<'a>(view: &'a View, to_go: &[NodeId]) -> Option<BTreeMap<&'a str,
         by_region.entry(region(view, *id)).or_default().push(*id);
     }
     let has_spares = |name: &&str| {
-        let staying = view
-            .members
-            .iter()
-            .filter(|node| !node.state.is_departing());
+        let staying = view.members.iter().filter(|node| !node.state.is_to_go());
         staying.filter(|node| node.region == *name).count() >= view.table.list_length.into()
     };
     let is_local = CopyRules::of(view).has_local_moves && by_region.keys().all(has_spares);

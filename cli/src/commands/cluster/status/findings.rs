@@ -135,7 +135,7 @@ fn line(view: &View, (finding, nodes, count): (&Finding, &[NodeId], u64)) -> Str
 }
 
 fn down_node(view: &View, id: NodeId) -> Finding {
-    let stays = view.member(id).is_some_and(|own| !own.state.is_departing());
+    let stays = view.member(id).is_some_and(|own| !own.state.is_to_go());
     if stays && !is_replaced(view, id) {
         return Problem::Down.into();
     }

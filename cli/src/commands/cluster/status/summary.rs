@@ -62,7 +62,7 @@ fn zones<'a>(view: &'a View, summary: &'a ClusterSummary) -> Zones<'a> {
         zone.nodes += 1;
         zone.down += usize::from(summary.is_unreachable(member.id));
         zone.joining += usize::from(member.state == MemberState::Joining);
-        zone.leaving += usize::from(member.state.is_departing());
+        zone.leaving += usize::from(member.state.is_to_go());
     }
     for totals in &summary.zones {
         if let Some(zone) = zones.get_mut(&(&*totals.region, &*totals.zone)) {

@@ -289,9 +289,7 @@ fn recovered<S>(local: &Local<'_, S>, compared: &Compared, findings: &mut Findin
     }
     let is_gone = |other: &NodeId| {
         compared.range_state.loss == Some(Loss::Async)
-            && view
-                .member(*other)
-                .is_some_and(|one| one.state.is_departing())
+            && view.member(*other).is_some_and(|one| one.state.is_to_go())
             && findings.silent.contains(other)
     };
     let peers = compared.peers.iter().map(|(peer, _)| *peer);

@@ -100,7 +100,7 @@ impl Leavers {
     }
 
     fn track(&mut self, view: &View, first: Leaver) {
-        let leaving = view.members.iter().filter(|one| one.state.is_departing());
+        let leaving = view.members.iter().filter(|one| one.state.is_to_go());
         let known = |node| self.nodes.get(&node).copied().unwrap_or(first);
         self.nodes = leaving.map(|one| (one.id, known(one.id))).collect();
     }

@@ -102,7 +102,7 @@ impl NodePlan {
                 zone: member.zone.clone(),
                 region: member.region.clone(),
             },
-            stays: !member.state.is_departing(),
+            stays: !member.state.is_to_go(),
         }
     }
 

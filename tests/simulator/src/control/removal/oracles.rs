@@ -100,7 +100,7 @@ impl Run {
         for (at, controller) in controllers.filter(|(at, _)| self.has_majority(**at)) {
             let dead = self.failures.dead.iter();
             let dead = dead.filter_map(|at| view.member(id(*at)));
-            for member in dead.filter(|member| !member.state.is_departing()) {
+            for member in dead.filter(|member| !member.state.is_to_go()) {
                 let hold = controller.held.iter().find(|(node, _)| *node == member.id);
                 if !hold.is_some_and(|(node, hold)| self.is_justified(*at, *node, *hold)) {
                     let oracle = "liveness";
