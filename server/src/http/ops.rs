@@ -442,6 +442,7 @@ mod tests {
         let found = Record::seal(1, b"key", origin, Some(value.clone()), Some(u64::MAX));
         let assigned = DotAssigned {
             record: value.clone(),
+            unlisted: true,
         };
         let promised = promise(&value);
         for answer in [

@@ -18,6 +18,7 @@
 //! once a replica has assigned its dot.
 
 mod change;
+mod confirm;
 mod forward;
 mod hints;
 mod order;
@@ -32,10 +33,12 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source, Written};
 use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record, Version};
+use annulet_protocol::siblings::Dot;
 use annulet_protocol::view::View;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use change::Change;
+use confirm::Confirmation;
 use forward::Forwarding;
 use hints::{Fallbacks, Missing, Offered};
 use order::Order;
@@ -78,6 +81,7 @@ pub struct WriteOperation {
     completed: bool,
     /// A fallback assigned the dot and holds the record as a hint.
     kept: bool,
+    confirmation: Option<Confirmation>,
     /// The client is closing, so there will be no later retry.
     hurried: bool,
     restamps: Restamps,
@@ -143,18 +147,21 @@ impl WriteOperation {
     }
 
     /// Replaces `start` for a record that `assigner` has already stored. If `assigner` is a
-    /// fallback, the write is already complete and replicates in the background.
+    /// fallback, the write is already complete and replicates in the background. Otherwise it is
+    /// told once every replica has the dot `listed`.
     pub(crate) fn start_replication(
         &mut self,
         core: &mut Core,
         now: Now,
         assigner: NodeId,
+        listed: Option<Dot>,
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.uncertain = true;
         if self.replicas.has(assigner) {
             self.replicas.set(assigner, ReplicaState::Done);
             self.taken.push(assigner);
+            self.confirmation = listed.map(Confirmation::Due);
         } else {
             (self.kept, self.completed) = (true, true);
             self.replicas.complete();
@@ -189,6 +196,7 @@ impl WriteOperation {
             uncertain: false,
             completed: false,
             kept: false,
+            confirmation: None,
             hurried: false,
             restamps: Restamps::default(),
             order: Order::default(),
@@ -430,7 +438,7 @@ impl WriteOperation {
     fn stop(&mut self, core: &mut Core) -> bool {
         self.replicas.restart([]);
         self.fallbacks = Fallbacks::default();
-        self.restamps.lookup = None;
+        (self.confirmation, self.restamps.lookup) = (None, None);
         let is_open = !self.completed;
         if is_open {
             self.end(core, false);
@@ -485,7 +493,10 @@ impl Coordinator for WriteOperation {
     }
 
     fn is_finished(&self) -> bool {
-        self.completed && self.replicas.is_stuck() && !self.fallbacks.any_asked()
+        self.completed
+            && self.replicas.is_stuck()
+            && !self.fallbacks.any_asked()
+            && self.confirming().is_none()
     }
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
@@ -530,6 +541,10 @@ impl Coordinator for WriteOperation {
             self.leave_hints(core, now, &mut effects);
             return effects;
         }
+        if self.confirming() == Some(from) {
+            self.confirmation = None;
+            return effects;
+        }
         if !self.replicas.expects(node, attempt) && !fault!(core, DuplicateCounted) {
             return effects;
         }
@@ -568,6 +583,7 @@ impl Coordinator for WriteOperation {
         self.leave_hints(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
         self.leave_hints(core, now, &mut effects);
+        self.confirm(now, &mut effects);
         effects
     }
 
@@ -583,7 +599,7 @@ impl Coordinator for WriteOperation {
         self.uncertain |= self.is_stored() || self.replicas.any_in_flight();
         self.uncertain |= self.fallbacks.any_asked();
         self.fallbacks = Fallbacks::default();
-        self.restamps.lookup = None;
+        (self.confirmation, self.restamps.lookup) = (None, None);
         self.change.restart();
         self.order = Order::default();
         // All acknowledgements of a quorum must come from one epoch.
@@ -628,12 +644,14 @@ impl Coordinator for WriteOperation {
         !self.replicas.any_in_flight()
             && !self.fallbacks.any_asked()
             && self.restamps.lookup.is_none()
+            && self.confirming().is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.replicas.expects(node, attempt)
             || self.fallbacks.expects(node, attempt)
             || self.restamps.awaits((node, attempt))
+            || self.confirming() == Some((node, attempt))
     }
 
     fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {

@@ -91,7 +91,13 @@ fn an_unexpected_response_is_named_without_its_value() {
     let mut rig = get(Level::All);
     for node in 1..=3 {
         let record = Bytes::from_static(b"secret");
-        rig.answer(node, Answer::DotAssigned(DotAssigned { record }));
+        rig.answer(
+            node,
+            Answer::DotAssigned(DotAssigned {
+                record,
+                unlisted: true,
+            }),
+        );
     }
     let error = rig.done.unwrap().unwrap_err().to_string();
     assert!(

@@ -121,6 +121,7 @@ impl Link for Putting {
             assigner,
             op,
             record,
+            is_listed,
         } = match first {
             Ok(done) => done,
             Err(error) => return Joined::Over(Err(error)),
@@ -138,6 +139,10 @@ impl Link for Putting {
         let alone = siblings == 1 && put.is_some();
         let context = || record.context().seal(bucket, &self.ctx.key);
         let context = (alone || fault!(core, SiblingsHidden)).then(context);
+        let dots = put.into_iter().flat_map(|put| &put.dots).map(|m| m.dot);
+        let listed = dots
+            .filter(|dot| is_listed && dot.actor.node == assigner)
+            .max();
         let replicated = &record;
         #[cfg(feature = "faults")]
         let own_value = fault!(core, DotAlone).then(|| record.only(&op));
@@ -155,7 +160,7 @@ impl Link for Putting {
             Err(error) => return unknown(error),
         };
         let owned = self.ctx.replicas().contains(assigner);
-        let effects = replication.start_replication(core, now, assigner);
+        let effects = replication.start_replication(core, now, assigner, listed);
         if owned {
             self.done = Some(done);
             Joined::Second(replication, effects)
@@ -186,6 +191,8 @@ pub struct AssignDotDone {
     pub op: OpId,
     /// Its record, with all values.
     pub record: Siblings,
+    /// Whether it wants to be told when all replicas have the record.
+    pub is_listed: bool,
 }
 
 /// The first phase of a put, in which one node stores the value under a new dot.
@@ -346,6 +353,7 @@ impl AssignDotOperation {
             assigner,
             op,
             record,
+            is_listed: !assigned.unlisted,
         })));
         // Any other node that was asked stores the same sibling and replicates it itself.
         self.assigners.restart([]);

@@ -146,6 +146,10 @@ fn assign_dot_request<C: Coordinator>(rig: &Rig<C>, index: usize) -> AssignDot {
 
 /// Makes `node` coordinate the last write that it was sent, and answer.
 fn coordinate_at(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
+    coordinate_as(rig, node, record, true);
+}
+
+fn coordinate_as(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings, unlisted: bool) {
     let asked = rig.sent.iter().rposition(|send| send.node == NodeId(node));
     let asked = assign_dot_request(rig, asked.expect("the node was asked"));
     let context = if asked.context.is_empty() {
@@ -157,6 +161,7 @@ fn coordinate_at(rig: &mut Rig<SiblingsPut>, node: u64, record: &mut Siblings) {
     assign_dot(record, node, &context, asked.write, asked.again);
     let answer = Answer::DotAssigned(DotAssigned {
         record: record.seal_without(BUCKET, KEY, &op),
+        unlisted,
     });
     rig.answer(node, answer);
 }
@@ -354,6 +359,31 @@ fn one_replica_assigns_the_dot_and_its_record_goes_to_the_others() {
     assert_eq!(rig.sent.len(), 3, "one replica has not acknowledged yet");
     rig.answer(others[0], WRITTEN);
     assert_eq!(rig.sent.len(), 3);
+    assert!(rig.machine.is_finished());
+}
+
+#[test]
+fn a_node_that_lists_its_writes_is_told_once_all_replicas_have_one() {
+    let mut rig = putting(Level::Quorum, false, Bytes::new());
+    let assigner = rig.sent[0].node.0;
+    let mut stored = record(&[]);
+    coordinate_as(&mut rig, assigner, &mut stored, false);
+    for node in (1..=3).filter(|node| *node != assigner) {
+        assert_eq!(rig.sent.len(), 3, "a replica has not acknowledged yet");
+        rig.answer(node, WRITTEN);
+    }
+    assert_eq!(rig.sent_since(3), [(assigner, "spread")]);
+    let Operation::Replicated(reported) = &rig.sent[3].operation else {
+        panic!("the coordinating replica was not told")
+    };
+    let put = stored.sibling(&assign_dot_request(&rig, 0).write.op);
+    let dot = put.expect("the sibling is stored").dots[0].dot;
+    assert_eq!(
+        (reported.incarnation, reported.stamp),
+        (dot.actor.incarnation, dot.stamp)
+    );
+    assert!(!rig.machine.is_finished());
+    rig.answer(assigner, WRITTEN);
     assert!(rig.machine.is_finished());
 }
 

@@ -70,8 +70,8 @@ pub struct Compare {
     pub fingerprint: u64,
 }
 
-/// Reports that every replica has the node's dots on a key up to `stamp`. Only clients of 0.8.0
-/// send it, and a node only acknowledges it.
+/// Reports that every replica has the node's dots on a key up to `stamp`. Only nodes of 0.8.0
+/// use it, and later ones only acknowledge it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Replicated {
     /// Number of the bucket.
@@ -99,4 +99,7 @@ pub struct Found {
 pub struct DotAssigned {
     /// The resulting record, without the value that came with the request.
     pub record: Bytes,
+    /// The node does not list the write, so it needs no [`Replicated`]. Nodes of 0.8.0 do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unlisted: bool,
 }

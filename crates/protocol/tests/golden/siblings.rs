@@ -203,6 +203,7 @@ fn siblings_reply_encoding_is_stable() {
             found(true),
             Answer::DotAssigned(DotAssigned {
                 record: "record".into(),
+                unlisted: false,
             }),
         ],
         read_only: Vec::new(),

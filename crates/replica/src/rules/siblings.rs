@@ -546,6 +546,7 @@ fn apply_task(task: &Task, held: &mut Held) {
 fn assigned(assign: &AssignDot, record: &Siblings) -> Answer {
     Answer::DotAssigned(DotAssigned {
         record: record.seal_without(assign.bucket, &assign.key, &assign.write.op),
+        unlisted: true,
     })
 }
 

@@ -179,7 +179,8 @@ fn answer_bytes(answer: &Answer) -> usize {
             let keys: usize = page.keys.iter().map(|key| key.key.len()).sum();
             entries + keys + page.reached.as_ref().map_or(0, |reached| reached.len())
         }
-        Answer::Siblings(Found { record, .. }) | Answer::DotAssigned(DotAssigned { record }) => {
+        Answer::Siblings(Found { record, .. })
+        | Answer::DotAssigned(DotAssigned { record, .. }) => {
             let _ = Siblings::unseal(1, b"key", record);
             record.len()
         }

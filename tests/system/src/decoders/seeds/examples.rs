@@ -297,6 +297,7 @@ pub(super) fn found_siblings(bare: bool) -> Answer {
 pub(super) fn assigned() -> Answer {
     Answer::DotAssigned(DotAssigned {
         record: siblings().seal(BUCKET, &KEY),
+        unlisted: true,
     })
 }
 
