@@ -23,7 +23,7 @@ pub(crate) use plan::{Waits, late_us, travel_ms};
 
 use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
-use super::{Attempt, Effect, Response, SendFailure};
+use super::{Attempt, Effect, Effects, Response, SendFailure};
 use crate::error::{Error, ErrorKind, Reason};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind};
@@ -592,6 +592,14 @@ impl Replicas {
         self.list
             .iter()
             .any(|replica| replica.node == node && is(replica.state))
+    }
+
+    /// Cancels the requests in flight.
+    pub fn cancel_outstanding<T>(&self, effects: &mut Effects<T>) {
+        effects.extend(
+            self.outstanding()
+                .map(|(node, attempt)| Effect::Cancel(node, attempt)),
+        );
     }
 
     /// Whether this attempt is the one in flight to this replica.

@@ -19,7 +19,7 @@
 //! - [`watch`]: when watched keys are read, and which states are yielded
 //! - [`agreement`]: when the first replies to a batch or a scan are the result for a key
 //! - [`batch`]: many operations that share their messages
-//! - [`sequence`]: an operation in two phases
+//! - [`steps`]: the skeleton of most operations; [`sequence`]: an operation in two phases
 //! - [`attempts`]: which replicas an operation asks, and how long it waits
 //! - [`policy`]: replica selection, hedging, retries and overload control
 //! - `error`, `op_id`: the public error type and write id; `testing`: test fixtures
@@ -57,6 +57,7 @@ pub mod scan;
 pub mod sequence;
 pub mod session;
 pub mod siblings;
+pub mod steps;
 pub mod strong;
 #[cfg(any(test, feature = "testing"))]
 #[expect(missing_docs, reason = "test fixtures")]

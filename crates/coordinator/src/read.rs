@@ -33,21 +33,20 @@ pub mod replies;
 use super::attempts::{FallbackList, Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::policy::admission::Class;
-use super::{Attempt, Coordinator, Effect, Effects, Response};
+use super::{Attempt, Effect, Effects, Response};
 use crate::error::{Error, ErrorKind, Result};
+use crate::steps::Steps;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Read, WasStored};
 use annulet_protocol::record::Head;
 use annulet_protocol::session::Known;
-use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
 pub(super) use ask::DIGEST_BYTES;
 use bytes::Bytes;
 pub use lww::LwwReplies;
 use replies::{Replies, ReplyContext};
-use std::sync::Arc;
 
 /// The result of a successful read in an `lww` bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -255,54 +254,6 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Moves through the phases as far as the answers allow, and sends what the phase needs.
-    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        loop {
-            match self.phase {
-                Phase::Ask
-                    if self.is_answered() && self.widens() && !fault!(core, SessionIgnored) =>
-                {
-                    self.widened = true;
-                    core.counts.widened += 1;
-                }
-                Phase::Ask if self.is_answered() && self.is_enough() => {
-                    self.evaluate(core, now, effects);
-                }
-                Phase::Repair
-                    if !self.completed && (self.is_held() || fault!(core, RepairNotAwaited)) =>
-                {
-                    self.complete(core, now, effects);
-                }
-                Phase::Repair if !self.completed && self.is_overtaken() => {
-                    self.start_over(core, now, effects);
-                }
-                Phase::Repair if self.completed && !self.is_repairing() => self.phase = Phase::Over,
-                Phase::Ask | Phase::Fetch | Phase::Repair => {
-                    self.extend_fallbacks(core, now);
-                    self.send_wanted(now, effects);
-                    // A background check proceeds with the replies that it has.
-                    let checked = self.completed && self.phase == Phase::Ask;
-                    if !(checked && self.is_stuck()) {
-                        break;
-                    }
-                    self.evaluate(core, now, effects);
-                }
-                Phase::Over => return,
-            }
-        }
-        self.stop_waiting_for_recovery(core, now, effects);
-        let is_refused = self.phase == Phase::Ask && !self.completed && self.replicas.is_refused();
-        if is_refused || self.is_stuck() && !self.retry_without_source(core, now, effects) {
-            let error = self.replicas.failure(match self.phase {
-                Phase::Ask if self.widened => NOT_AS_MUCH,
-                Phase::Ask => TOO_FEW,
-                Phase::Fetch => "no replica returned the newest value",
-                Phase::Repair | Phase::Over => "too few replicas acknowledged the read repair",
-            });
-            self.fail(self.ctx.advise(error), effects);
-        }
-    }
-
     /// Decides, once enough replicas have replied, whether to fetch, repair or complete.
     fn evaluate(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let holders = self.seen.holders();
@@ -337,15 +288,11 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// The read requests in flight.
-    fn questions(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
-        let asks = matches!(self.phase, Phase::Ask | Phase::Fetch);
-        self.replicas.outstanding().filter(move |_| asks)
-    }
-
-    fn cancel_questions(&mut self, effects: &mut Effects<S::Done>) {
-        let questions = self.questions();
-        effects.extend(questions.map(|(node, attempt)| Effect::Cancel(node, attempt)));
+    /// Cancels the read requests in flight.
+    fn cancel_questions(&self, effects: &mut Effects<S::Done>) {
+        if matches!(self.phase, Phase::Ask | Phase::Fetch) {
+            self.replicas.cancel_outstanding(effects);
+        }
     }
 
     /// A read at level `one` has returned; now check that the other replicas agree. Regions that
@@ -482,161 +429,130 @@ impl<S: Replies> Reading<S> {
         effects.push(Effect::Complete(Ok(done)));
     }
 
-    fn expire(&mut self, effects: &mut Effects<S::Done>) {
-        let what = if self.widened {
-            NOT_AS_MUCH_YET
-        } else {
-            TOO_FEW
-        };
-        let error = self.replicas.timeout(what);
-        self.fail(self.ctx.advise(error), effects);
-    }
-
-    fn fail(&mut self, error: Error, effects: &mut Effects<S::Done>) {
-        self.cancel_questions(effects);
-        self.phase = Phase::Over;
-        if !self.completed {
-            self.completed = true;
-            effects.push(Effect::Complete(Err(error)));
-        }
-    }
-
     /// Whether the phase cannot finish, because no request is in flight or awaiting a retry.
     fn is_stuck(&self) -> bool {
         self.phase != Phase::Over && self.replicas.is_stuck()
     }
 }
 
-impl<S: Replies> Coordinator for Reading<S> {
+impl<S: Replies> Steps for Reading<S> {
     type Done = S::Done;
 
-    fn next_wake_ms(&self) -> Option<u64> {
-        if self.is_finished() {
-            return None;
-        }
-        let soonest = self
-            .replicas
-            .next_wake_ms()
-            .into_iter()
-            .chain(self.next_silent_ms())
-            .min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
+    fn common(&self) -> (&OpContext, &Replicas) {
+        (&self.ctx, &self.replicas)
     }
 
-    fn is_finished(&self) -> bool {
+    fn common_mut(&mut self) -> (&mut OpContext, &mut Replicas, &Quorum) {
+        (&mut self.ctx, &mut self.replicas, &self.quorum)
+    }
+
+    fn is_over(&self) -> bool {
         self.phase == Phase::Over
     }
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
-        let mut effects = Effects::new();
-        if let Err(error) = core.admit(
-            now,
-            &self.ctx,
-            Class::Read,
-            &self.quorum,
-            self.owned.iter().copied(),
-        ) {
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        self.ask_first(core, now, &mut effects);
-        effects
+    fn ask(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) -> Result<()> {
+        let replicas = self.owned.iter().copied();
+        core.admit(now, &self.ctx, Class::Read, &self.quorum, replicas)?;
+        self.ask_first(core, now, effects);
+        Ok(())
     }
 
-    fn handle_response(
+    fn receive(
         &mut self,
         core: &mut Core,
         now: Now,
-        from: (NodeId, Attempt),
-        epoch: Option<u64>,
+        node: NodeId,
         response: Response,
-    ) -> Effects<S::Done> {
-        let (node, attempt) = from;
-        let mut effects = Effects::new();
-        if !self.replicas.expects(node, attempt) {
-            return effects;
-        }
-        effects.extend(self.replicas.handle_failure(
-            core,
-            now,
-            &self.ctx,
-            (node, epoch),
-            &response,
-        ));
+        effects: &mut Effects<S::Done>,
+    ) {
         match response {
             Ok(Answer::Refused(_)) | Err(_) => self.failed(core, now, node),
             Ok(answer) if self.is_over_limit(core, now, node, &answer) => {
                 self.replicas.set(node, ReplicaState::Done);
-                self.fail(Error::over_read_limit(), &mut effects);
+                self.end(core, Err(Error::over_read_limit()), effects);
             }
             Ok(answer) => self.take(core, now, node, answer),
         }
-        self.advance(core, now, &mut effects);
-        effects
     }
 
-    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.ctx, from, bytes);
-    }
-
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<S::Done> {
-        let mut effects = Effects::new();
-        let epoch = self.ctx.view.ordinal();
-        if view.ordinal() <= epoch || self.is_finished() {
-            return effects;
-        }
-        if !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
-            return effects;
-        }
-        if self.completed {
-            // Background work is not worth a restart.
-            self.cancel_questions(&mut effects);
-            self.phase = Phase::Over;
-            return effects;
-        }
-        if !self.ctx.move_to(view, core.home()) {
-            self.fail(self.ctx.bucket_deleted(), &mut effects);
-            return effects;
-        }
-        let replicas = self.ctx.replicas();
-        match self.ctx.quorum(Side::Read, &replicas) {
-            Ok(quorum) => self.quorum = quorum,
-            Err(error) => {
-                self.fail(error, &mut effects);
-                return effects;
+    /// Moves through the phases as far as the answers allow, and sends what the phase needs.
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
+        loop {
+            match self.phase {
+                Phase::Ask
+                    if self.is_answered() && self.widens() && !fault!(core, SessionIgnored) =>
+                {
+                    self.widened = true;
+                    core.counts.widened += 1;
+                }
+                Phase::Ask if self.is_answered() && self.is_enough() => {
+                    self.evaluate(core, now, effects);
+                }
+                Phase::Repair
+                    if !self.completed && (self.is_held() || fault!(core, RepairNotAwaited)) =>
+                {
+                    self.complete(core, now, effects);
+                }
+                Phase::Repair if !self.completed && self.is_overtaken() => {
+                    self.start_over(core, now, effects);
+                }
+                Phase::Repair if self.completed && !self.is_repairing() => self.phase = Phase::Over,
+                Phase::Ask | Phase::Fetch | Phase::Repair => {
+                    self.extend_fallbacks(core, now);
+                    self.send_wanted(now, effects);
+                    // A background check proceeds with the replies that it has.
+                    let checked = self.completed && self.phase == Phase::Ask;
+                    if !(checked && self.is_stuck()) {
+                        break;
+                    }
+                    self.evaluate(core, now, effects);
+                }
+                Phase::Over => return,
             }
         }
-        self.cancel_questions(&mut effects);
-        self.barred.clear();
-        self.start_over(core, now, &mut effects);
-        effects
-    }
-
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
-        let mut effects = Effects::new();
-        if now.mono_ms >= self.ctx.deadline_ms {
-            self.expire(&mut effects);
-            return effects;
+        self.stop_waiting_for_recovery(core, now, effects);
+        let is_refused = self.phase == Phase::Ask && !self.completed && self.replicas.is_refused();
+        if is_refused || self.is_stuck() && !self.retry_without_source(core, now, effects) {
+            let error = self.replicas.failure(match self.phase {
+                Phase::Ask if self.widened => NOT_AS_MUCH,
+                Phase::Ask => TOO_FEW,
+                Phase::Fetch => "no replica returned the newest value",
+                Phase::Repair | Phase::Over => "too few replicas acknowledged the read repair",
+            });
+            self.end(core, Err(self.ctx.advise(error)), effects);
         }
-        self.replicas.handle_timer(core, now, &self.quorum);
-        self.advance(core, now, &mut effects);
-        effects
     }
 
-    fn is_idle(&self) -> bool {
-        !self.replicas.any_in_flight()
+    fn restart(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) -> Result<()> {
+        if self.completed {
+            // Background work is not worth a restart.
+            self.stop(core, effects);
+            return Ok(());
+        }
+        self.quorum = self.ctx.quorum(Side::Read, &self.ctx.replicas())?;
+        self.cancel_questions(effects);
+        self.barred.clear();
+        self.start_over(core, now, effects);
+        Ok(())
     }
 
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        let expects = self.phase != Phase::Over && self.replicas.expects(node, attempt);
-        expects || self.replicas.is_probe(node, attempt)
+    fn own_wake_ms(&self) -> Option<u64> {
+        self.next_silent_ms()
     }
 
-    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
-        let questions = self.questions().collect();
-        self.completed = true;
+    fn timeout(&mut self) -> Error {
+        let what = if self.widened {
+            NOT_AS_MUCH_YET
+        } else {
+            TOO_FEW
+        };
+        self.ctx.advise(self.replicas.timeout(what))
+    }
+
+    fn stop(&mut self, _: &mut Core, effects: &mut Effects<S::Done>) -> bool {
+        self.cancel_questions(effects);
         self.phase = Phase::Over;
-        questions
+        !std::mem::replace(&mut self.completed, true)
     }
 }
 

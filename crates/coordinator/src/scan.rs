@@ -24,9 +24,10 @@ pub use selection::{Order, Selection};
 use super::attempts::{Plan, ReplicaState, Replicas};
 use super::client::{Core, Now, OpContext};
 use super::session::{Session, of_majority};
-use super::{Attempt, Coordinator, Effect, Effects, Response};
+use super::{Effect, Effects, Response};
 use crate::agreement::Agreed;
 use crate::error::{Error, ErrorKind, Result};
+use crate::steps::Steps;
 use annulet_protocol::hash::{KeyHash, KeyId, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
@@ -40,7 +41,6 @@ use bytes::Bytes;
 use listing::{Listed, Listing};
 use search::SearchOperation;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// Why a scan in a session fails although enough replicas have answered.
 const UNSEEN: &str = "no replica returned the versions that this session has read or written";
@@ -272,30 +272,6 @@ impl ScanOperation {
         must_show.all(|hash| shown.contains(hash))
     }
 
-    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<ScanDone>) {
-        if self.completed {
-            return;
-        }
-        let has = |node| self.pages.iter().any(|page| page.node == node);
-        let is_answered = self.quorum.is_met(has);
-        if is_answered && self.shows_enough() {
-            self.completed = true;
-            let outstanding = self.replicas.outstanding();
-            effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-            effects.push(Effect::Complete(Ok(self.merge(core, now))));
-            return;
-        }
-        if is_answered && !self.widened {
-            self.widened = true;
-            core.counts.widened += 1;
-        }
-        self.send_wanted(now, effects);
-        if self.replicas.is_stuck() || self.replicas.is_refused() {
-            let error = self.replicas.failure(self.failure_reason());
-            self.fail(error, effects);
-        }
-    }
-
     /// The reason to report if the scan fails.
     fn failure_reason(&self) -> &'static str {
         if self.widened {
@@ -336,12 +312,6 @@ impl ScanOperation {
             },
             order: self.order,
             after: self.after.clone(),
-        }
-    }
-
-    fn fail(&mut self, error: Error, effects: &mut Effects<ScanDone>) {
-        if !std::mem::replace(&mut self.completed, true) {
-            effects.push(Effect::Complete(Err(error)));
         }
     }
 
@@ -406,119 +376,97 @@ pub fn beginning_after(until: KeyHash) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&next.to_be_bytes()))
 }
 
-impl Coordinator for ScanOperation {
+fn unsound(node: NodeId, what: &str) -> Error {
+    let why = format!("node {node} responded to a scan with {what}");
+    Error::new(ErrorKind::Internal, why)
+}
+
+impl Steps for ScanOperation {
     type Done = ScanDone;
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
-        self.replicas.set_plan(core, now, &self.ctx, Plan::SCAN);
-        self.replicas.rank(core, now, &self.ctx, &self.quorum);
-        let mut effects = Effects::new();
-        self.send_wanted(now, &mut effects);
-        effects
+    fn common(&self) -> (&OpContext, &Replicas) {
+        (&self.ctx, &self.replicas)
     }
 
-    fn handle_response(
+    fn common_mut(&mut self) -> (&mut OpContext, &mut Replicas, &Quorum) {
+        (&mut self.ctx, &mut self.replicas, &self.quorum)
+    }
+
+    fn is_over(&self) -> bool {
+        self.completed
+    }
+
+    fn ask(&mut self, core: &mut Core, now: Now, effects: &mut Effects<ScanDone>) -> Result<()> {
+        self.replicas.set_plan(core, now, &self.ctx, Plan::SCAN);
+        self.replicas.rank(core, now, &self.ctx, &self.quorum);
+        self.send_wanted(now, effects);
+        Ok(())
+    }
+
+    fn receive(
         &mut self,
-        core: &mut Core,
-        now: Now,
-        from: (NodeId, Attempt),
-        epoch: Option<u64>,
+        _: &mut Core,
+        _: Now,
+        node: NodeId,
         response: Response,
-    ) -> Effects<ScanDone> {
-        let (node, attempt) = from;
-        let mut effects = Effects::new();
-        if !self.replicas.expects(node, attempt) {
-            return effects;
-        }
-        let unsound = |why: &str| {
-            let why = format!("node {node} responded to a scan with {why}");
-            Error::new(ErrorKind::Internal, why)
-        };
-        effects.extend(self.replicas.handle_failure(
-            core,
-            now,
-            &self.ctx,
-            (node, epoch),
-            &response,
-        ));
+        _: &mut Effects<ScanDone>,
+    ) {
         match response {
             Ok(Answer::Page(page)) => match self.check(node, page) {
                 Ok(page) => {
                     self.replicas.set(node, ReplicaState::Done);
                     self.pages.push(page);
                 }
-                Err(why) => self.replicas.lose(node, unsound(why)),
+                Err(why) => self.replicas.lose(node, unsound(node, why)),
             },
             Ok(Answer::Refused(_)) | Err(_) => {}
-            Ok(other) => self.replicas.lose(node, unsound(other.name())),
+            Ok(other) => self.replicas.lose(node, unsound(node, other.name())),
         }
-        self.advance(core, now, &mut effects);
-        effects
     }
 
-    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.ctx, from, bytes);
-    }
-
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<ScanDone> {
-        let mut effects = Effects::new();
-        let epoch = self.ctx.view.ordinal();
-        if view.ordinal() <= epoch || self.completed {
-            return effects;
-        }
-        let same_range = view.table.partitions == self.ctx.view.table.partitions;
-        let stays = same_range && !self.replicas.want_view(epoch);
-        if stays && self.ctx.goes_on_under(view, core.home()) {
-            return effects;
-        }
-        if !self.ctx.move_to(view, core.home()) {
-            self.fail(self.ctx.bucket_deleted(), &mut effects);
-            return effects;
-        }
-        let outstanding = self.replicas.outstanding();
-        effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-        match self.locate_range() {
-            Ok(()) => effects.extend(self.start(core, now)),
-            Err(error) => self.fail(error, &mut effects),
-        }
-        effects
-    }
-
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
-        let mut effects = Effects::new();
-        if now.mono_ms >= self.ctx.deadline_ms {
-            let error = self.replicas.timeout(self.failure_reason());
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        self.replicas.handle_timer(core, now, &self.quorum);
-        self.advance(core, now, &mut effects);
-        effects
-    }
-
-    fn next_wake_ms(&self) -> Option<u64> {
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<ScanDone>) {
         if self.completed {
-            return None;
+            return;
         }
-        let soonest = self.replicas.next_wake_ms();
-        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
+        let has = |node| self.pages.iter().any(|page| page.node == node);
+        let is_answered = self.quorum.is_met(has);
+        if is_answered && self.shows_enough() {
+            let done = self.merge(core, now);
+            return self.end(core, Ok(done), effects);
+        }
+        if is_answered && !self.widened {
+            self.widened = true;
+            core.counts.widened += 1;
+        }
+        self.send_wanted(now, effects);
+        if self.replicas.is_stuck() || self.replicas.is_refused() {
+            let error = self.replicas.failure(self.failure_reason());
+            self.end(core, Err(error), effects);
+        }
     }
 
-    fn is_finished(&self) -> bool {
-        self.completed
+    fn outlasts(&self, view: &View) -> bool {
+        view.table.partitions == self.ctx.view.table.partitions
     }
 
-    fn is_idle(&self) -> bool {
-        !self.replicas.any_in_flight()
+    fn restart(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<ScanDone>,
+    ) -> Result<()> {
+        self.replicas.cancel_outstanding(effects);
+        self.locate_range()?;
+        self.ask(core, now, effects)
     }
 
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        !self.completed && self.replicas.expects(node, attempt)
+    fn timeout(&mut self) -> Error {
+        self.replicas.timeout(self.failure_reason())
     }
 
-    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
-        self.completed = true;
-        self.replicas.outstanding().collect()
+    fn stop(&mut self, _: &mut Core, effects: &mut Effects<ScanDone>) -> bool {
+        self.replicas.cancel_outstanding(effects);
+        !std::mem::replace(&mut self.completed, true)
     }
 }
 

@@ -27,6 +27,7 @@ mod restamp;
 use crate::attempts::{Plan, Replica, ReplicaState, Replicas, failure_error};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::steps::Steps;
 use crate::{Attempt, Coordinator, Effect, Effects, Response, SendFailure};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
@@ -34,7 +35,6 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind, Source, Written};
 use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record, Version};
 use annulet_protocol::siblings::Dot;
-use annulet_protocol::view::View;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use change::Change;
@@ -44,7 +44,6 @@ use hints::{Fallbacks, Missing, Offered};
 use order::Order;
 use restamp::Restamps;
 use smallvec::SmallVec;
-use std::sync::Arc;
 
 /// How long a closing client waits for a replica before it stores a hint.
 const CLOSING_HINT_AFTER_MS: u64 = 100;
@@ -350,6 +349,14 @@ impl WriteOperation {
         !self.taken.is_empty() || self.fallbacks.any_holds() || self.kept
     }
 
+    /// Whether a node may have stored the record, or still may.
+    fn may_be_stored(&self) -> bool {
+        self.uncertain
+            || self.is_stored()
+            || self.replicas.any_in_flight()
+            || self.fallbacks.any_asked()
+    }
+
     /// Whether this is a write at `available` that no node is known to have stored.
     fn lacks_first_copy(&self) -> bool {
         self.is_available() && !self.is_stored()
@@ -389,7 +396,7 @@ impl WriteOperation {
             if !self.is_forwarded() || self.ensure_order(core, now, effects) {
                 return;
             }
-            self.end(core, true);
+            self.record_result(core, true);
             self.replicas.complete();
             self.restamps.lookup = None;
             let version = self
@@ -405,59 +412,25 @@ impl WriteOperation {
             return;
         }
         if self.is_touch_evicted() {
-            self.stop(core);
-            return effects.push(Effect::Complete(Ok(WriteDone::default())));
+            return self.end(core, Ok(WriteDone::default()), effects);
         }
         let lost = |node| self.replicas.is(node, |state| state == ReplicaState::Lost);
         // An outstanding reply may still turn `unknown` into `not_applied`.
         let is_over = !self.quorum.is_possible(lost) && !self.replicas.any_in_flight();
         if (is_over || self.replicas.is_refused()) && !self.fallbacks.any_asked() {
-            self.uncertain |= self.replicas.any_in_flight();
-            let error = self.replicas.failure(TOO_FEW);
-            self.fail(core, self.ctx.advise(error), effects);
+            let error = self.ctx.advise(self.replicas.failure(TOO_FEW));
+            self.end(core, Err(error), effects);
         }
     }
 
     /// Notes that the write has its result, or was cancelled.
-    fn end(&mut self, core: &mut Core, has_succeeded: bool) {
+    fn record_result(&mut self, core: &mut Core, has_succeeded: bool) {
         self.completed = true;
         self.order.wake_ms = None;
         if self.is_own_write() {
             let own_writes = &mut core.clock.own_writes;
             own_writes.end(self.ctx.key_id, self.ctx.op.sequence, has_succeeded);
         }
-    }
-
-    fn expire(&mut self, core: &mut Core, effects: &mut Effects<WriteDone>) {
-        self.uncertain |= self.replicas.any_in_flight() || self.fallbacks.any_asked();
-        let error = self.replicas.timeout(TOO_FEW);
-        self.fail(core, self.ctx.advise(error), effects);
-    }
-
-    /// Stops the operation and its background work. Returns whether it had no result yet.
-    fn stop(&mut self, core: &mut Core) -> bool {
-        self.replicas.restart([]);
-        self.fallbacks = Fallbacks::default();
-        (self.confirmation, self.restamps.lookup) = (None, None);
-        let is_open = !self.completed;
-        if is_open {
-            self.end(core, false);
-        }
-        is_open
-    }
-
-    /// It stops, because sending more could falsify the reported outcome.
-    fn fail(&mut self, core: &mut Core, error: Error, effects: &mut Effects<WriteDone>) {
-        let applied = self.uncertain || self.is_stored();
-        if !self.stop(core) {
-            return;
-        }
-        let outcome = if applied {
-            Outcome::Unknown
-        } else {
-            Outcome::NotApplied
-        };
-        effects.push(Effect::Complete(Err(error.with_outcome(outcome))));
     }
 }
 
@@ -473,105 +446,78 @@ pub(crate) fn may_have_arrived(failure: &SendFailure) -> bool {
     }
 }
 
-impl Coordinator for WriteOperation {
+impl Steps for WriteOperation {
     type Done = WriteDone;
 
-    fn next_wake_ms(&self) -> Option<u64> {
-        if self.is_finished() {
-            return None;
-        }
-        let soonest = [
-            self.replicas.next_wake_ms(),
-            // A lookup does not matter while the write waits for something else.
-            self.order.wake_ms.or(self.restamps.next_wake_ms()),
-            self.forwarder_wake_ms(),
-        ]
-        .into_iter()
-        .flatten()
-        .min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
+    fn common(&self) -> (&OpContext, &Replicas) {
+        (&self.ctx, &self.replicas)
     }
 
-    fn is_finished(&self) -> bool {
-        self.completed
-            && self.replicas.is_stuck()
-            && !self.fallbacks.any_asked()
-            && self.confirming().is_none()
+    fn common_mut(&mut self) -> (&mut OpContext, &mut Replicas, &Quorum) {
+        (&mut self.ctx, &mut self.replicas, &self.quorum)
     }
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
-        let mut effects = Effects::new();
+    fn is_over(&self) -> bool {
+        self.completed && self.replicas.is_stuck() && !self.has_other_requests()
+    }
+
+    fn ask(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) -> Result<()> {
         let class = self.change.class();
-        if let Err(error) = core.admit(now, &self.ctx, class, &self.quorum, self.replicas.nodes()) {
-            self.fail(core, error, &mut effects);
-            return effects;
-        }
+        core.admit(now, &self.ctx, class, &self.quorum, self.replicas.nodes())?;
         let (key_id, sequence) = (self.ctx.key_id, self.ctx.op.sequence);
-        if self.is_own_write()
-            && core
-                .clock
-                .own_writes
-                .send(key_id, sequence, self.ctx.deadline_ms)
-        {
+        let own_writes = &mut core.clock.own_writes;
+        if self.is_own_write() && own_writes.send(key_id, sequence, self.ctx.deadline_ms) {
             self.take_new_stamp(core, now);
         }
-        self.send_all(core, now, &mut effects);
-        effects
+        self.send_all(core, now, effects);
+        Ok(())
     }
 
-    fn handle_response(
+    /// Takes the responses to hints, a lookup, a confirmation and the fetch of a touch.
+    fn intercept(
         &mut self,
         core: &mut Core,
         now: Now,
         from: (NodeId, Attempt),
-        epoch: Option<u64>,
         response: Response,
-    ) -> Effects<WriteDone> {
+    ) -> Option<Response> {
         let (node, attempt) = from;
-        let mut effects = Effects::new();
-        if self.fallbacks.expects(node, attempt) {
-            self.handle_hint_response(core, now, node, response);
-            self.leave_hints(core, now, &mut effects);
-            self.conclude(core, now, &mut effects);
-            return effects;
-        }
-        if self.restamps.awaits((node, attempt)) {
-            self.take_lookup(core, now, (node, attempt), &response);
-            self.conclude(core, now, &mut effects);
-            self.leave_hints(core, now, &mut effects);
-            return effects;
-        }
-        if self.confirming() == Some(from) {
-            self.confirmation = None;
-            return effects;
-        }
-        if !self.replicas.expects(node, attempt) && !fault!(core, DuplicateCounted) {
-            return effects;
-        }
-        if !self.is_asked(node) {
-            effects.extend(self.replicas.handle_failure(
-                core,
-                now,
-                &self.ctx,
-                (node, epoch),
-                &response,
-            ));
-        }
+        let is_expected = self.replicas.expects(node, attempt);
         match response {
-            response if self.is_asked(node) => self.take_record(node, response),
+            _ if self.fallbacks.expects(node, attempt) => {
+                self.handle_hint_response(core, now, node, response)
+            }
+            _ if self.restamps.awaits(from) => self.take_lookup(core, now, from, &response),
+            _ if self.confirming() == Some(from) => self.confirmation = None,
+            _ if is_expected && self.is_asked(node) => self.take_record(node, response),
+            Ok(Answer::Written(written)) if fault!(core, DuplicateCounted) => {
+                self.take(core, now, node, written)
+            }
+            _ => return Some(response),
+        }
+        None
+    }
+
+    fn receive(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        node: NodeId,
+        response: Response,
+        effects: &mut Effects<WriteDone>,
+    ) {
+        match response {
             Ok(Answer::Written(written)) => self.take(core, now, node, written),
             Ok(Answer::Lacking(_)) => self.record_lacking(node),
             Ok(Answer::Refused(refusal)) => {
                 if let Some(closed) = refusal.closed.filter(|closed| self.is_below(*closed)) {
-                    self.restamp(core, now, closed, &mut effects);
+                    self.restamp(core, now, closed, effects);
                 }
             }
             Ok(other) => {
                 self.uncertain = true;
-                let why = format!(
-                    "node {node} sent an unexpected response to a write: {}",
-                    other.name()
-                );
+                let name = other.name();
+                let why = format!("node {node} sent an unexpected response to a write: {name}");
                 self.replicas
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }
@@ -579,25 +525,26 @@ impl Coordinator for WriteOperation {
                 self.uncertain |= may_have_arrived(&failure) && !fault!(core, OutcomeGuessed);
             }
         }
-        self.send_to_lacking(now, &mut effects);
-        self.leave_hints(core, now, &mut effects);
-        self.conclude(core, now, &mut effects);
-        self.leave_hints(core, now, &mut effects);
-        self.confirm(now, &mut effects);
-        effects
     }
 
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<WriteDone> {
-        let mut effects = Effects::new();
-        let epoch = self.ctx.view.ordinal();
-        if view.ordinal() <= epoch || self.is_finished() {
-            return effects;
+    /// At `available`, hints can decide the write. At other levels, they follow its success.
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
+        self.send_to_idle(now, effects);
+        self.leave_hints(core, now, effects);
+        if !self.completed {
+            self.conclude(core, now, effects);
+            self.leave_hints(core, now, effects);
         }
-        if !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
-            return effects;
-        }
-        self.uncertain |= self.is_stored() || self.replicas.any_in_flight();
-        self.uncertain |= self.fallbacks.any_asked();
+        self.confirm(now, effects);
+    }
+
+    fn restart(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<WriteDone>,
+    ) -> Result<()> {
+        self.uncertain = self.may_be_stored();
         self.fallbacks = Fallbacks::default();
         (self.confirmation, self.restamps.lookup) = (None, None);
         self.change.restart();
@@ -606,55 +553,30 @@ impl Coordinator for WriteOperation {
         if !fault!(core, EpochsMixed) {
             self.taken.clear();
         }
-        if !self.ctx.move_to(view, core.home()) {
-            self.fail(core, self.ctx.bucket_deleted(), &mut effects);
-            return effects;
-        }
         let replicas = self.ctx.replicas();
         self.replicas.restart(replicas.all());
-        match self.ctx.quorum(Side::Write, &replicas) {
-            Ok(quorum) => self.quorum = quorum,
-            Err(error) => {
-                self.fail(core, error, &mut effects);
-                return effects;
-            }
-        }
-        self.send_all(core, now, &mut effects);
-        effects
+        self.quorum = self.ctx.quorum(Side::Write, &replicas)?;
+        self.send_all(core, now, effects);
+        Ok(())
     }
 
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
-        let mut effects = Effects::new();
-        if now.mono_ms >= self.ctx.deadline_ms {
-            self.expire(core, &mut effects);
-            return effects;
-        }
-        self.replicas.handle_timer(core, now, &self.quorum);
-        self.send_to_idle(now, &mut effects);
-        self.leave_hints(core, now, &mut effects);
-        let was_waiting = self.restamps.lookup.is_some() || self.order.wake_ms.is_some();
-        self.conclude(core, now, &mut effects);
-        if was_waiting {
-            self.leave_hints(core, now, &mut effects);
-        }
-        effects
+    fn own_wake_ms(&self) -> Option<u64> {
+        // A lookup does not matter while the write waits for something else.
+        let ordering = self.order.wake_ms.or(self.restamps.next_wake_ms());
+        ordering.into_iter().chain(self.forwarder_wake_ms()).min()
     }
 
-    fn is_idle(&self) -> bool {
-        !self.replicas.any_in_flight()
-            && !self.fallbacks.any_asked()
-            && self.restamps.lookup.is_none()
-            && self.confirming().is_none()
+    fn has_other_requests(&self) -> bool {
+        self.fallbacks.any_asked() || self.restamps.lookup.is_some() || self.confirming().is_some()
     }
 
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        self.replicas.expects(node, attempt)
-            || self.fallbacks.expects(node, attempt)
-            || self.restamps.awaits((node, attempt))
-            || self.confirming() == Some((node, attempt))
+    fn awaits_other(&self, from: (NodeId, Attempt)) -> bool {
+        self.fallbacks.expects(from.0, from.1)
+            || self.restamps.awaits(from)
+            || self.confirming() == Some(from)
     }
 
-    fn on_closing(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
+    fn close(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
         let mut effects = Effects::new();
         self.hurried = true;
         if self.completed && now.mono_ms < self.ctx.deadline_ms {
@@ -673,9 +595,27 @@ impl Coordinator for WriteOperation {
         effects
     }
 
-    fn cancel(&mut self, core: &mut Core) -> Vec<(NodeId, Attempt)> {
-        self.stop(core);
-        Vec::new()
+    fn timeout(&mut self) -> Error {
+        self.ctx.advise(self.replicas.timeout(TOO_FEW))
+    }
+
+    fn outcome(&self) -> Option<Outcome> {
+        Some(if self.may_be_stored() {
+            Outcome::Unknown
+        } else {
+            Outcome::NotApplied
+        })
+    }
+
+    fn stop(&mut self, core: &mut Core, _: &mut Effects<WriteDone>) -> bool {
+        self.replicas.restart([]);
+        self.fallbacks = Fallbacks::default();
+        (self.confirmation, self.restamps.lookup) = (None, None);
+        let is_open = !self.completed;
+        if is_open {
+            self.record_result(core, false);
+        }
+        is_open
     }
 }
 

@@ -9,6 +9,7 @@ use crate::attempts::ReplicaState;
 use crate::batch::read::{BatchedRead, FromAgreed, replay_requests};
 use crate::client::{Core, Now, OpContext};
 use crate::error::Result;
+use crate::steps::Steps;
 use crate::{Attempt, Effects};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyHash;

@@ -9,6 +9,7 @@ use crate::Effects;
 use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
+use crate::steps::Steps;
 use annulet_ring::placement::replicas::Nodes;
 
 /// A replica that is silent for this many times the usual wait blocks the recovery of another.
@@ -53,7 +54,7 @@ impl<S: Replies> Reading<S> {
                     .record_error(Error::new(ErrorKind::Unavailable, why));
             }
             let error = self.replicas.failure(super::TOO_FEW);
-            self.fail(error, effects);
+            self.end(core, Err(error), effects);
         }
     }
 

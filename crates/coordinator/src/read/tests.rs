@@ -1,13 +1,16 @@
 //! Tests of a read of a key with replicas 1, 2 and 3; see [`testing`](crate::testing).
 
 use super::*;
+use crate::Coordinator;
 use crate::attempts::READ_OVERDUE_MS;
 use crate::testing::*;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::message::{Absent, RefusalKind};
 use annulet_protocol::placement::RegionTable;
 use annulet_protocol::siblings::message::DotAssigned;
+use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
+use std::sync::Arc;
 
 mod anywhere;
 mod limited;

@@ -9,6 +9,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::RefusalKind;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::Token;
+use std::sync::Arc;
 
 /// The timestamp of the version that the session has seen.
 const SEEN: Stamp = Stamp(5);

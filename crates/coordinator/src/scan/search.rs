@@ -6,21 +6,21 @@
 //! individually, like any other that the session has seen.
 
 use super::listing::Listing;
+use super::unsound;
 use crate::attempts::{Plan, ReplicaState, Replicas};
 use crate::client::{Core, Now, OpContext};
-use crate::error::{Error, ErrorKind, Result};
-use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use crate::error::{Error, Result};
+use crate::steps::Steps;
+use crate::{Effect, Effects, Response};
 use annulet_protocol::hash::{KeyHash, KeyId};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::scan::{Page, Scan};
 use annulet_protocol::timestamp::Stamp;
-use annulet_protocol::view::View;
 use annulet_ring::quorum::Quorum;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Each identity with its key, or `None` if its record may have been purged.
 pub type SearchDone = Vec<(KeyId, Option<Bytes>)>;
@@ -33,6 +33,8 @@ pub struct SearchOperation {
     wanted: BTreeMap<KeyId, Stamp>,
     found: SearchDone,
     replicas: Replicas,
+    /// Empty, because every replica is asked at once.
+    quorum: Quorum,
     /// How far each replica has listed the group.
     cursors: BTreeMap<NodeId, Bytes>,
     completed: bool,
@@ -46,6 +48,7 @@ impl SearchOperation {
             wanted,
             found: Vec::new(),
             replicas: Replicas::default(),
+            quorum: Quorum::none(),
             cursors: BTreeMap::new(),
             completed: false,
         }
@@ -54,9 +57,7 @@ impl SearchOperation {
     fn take(&mut self, node: NodeId, page: Page) {
         let hasher = self.ctx.hasher();
         let Some(page) = Listing::new(node, page, hasher) else {
-            let why = format!("node {node} responded to a scan with a malformed page");
-            let error = Error::new(ErrorKind::Internal, why);
-            return self.replicas.lose(node, error);
+            return self.replicas.lose(node, unsound(node, "a malformed page"));
         };
         for listed in page.keys {
             let id = hasher.id(&listed.key);
@@ -75,11 +76,53 @@ impl SearchOperation {
             None => self.replicas.set(node, ReplicaState::Done),
         }
     }
+}
 
-    fn advance(&mut self, now: Now, effects: &mut Effects<SearchDone>) {
+impl Steps for SearchOperation {
+    type Done = SearchDone;
+
+    fn common(&self) -> (&OpContext, &Replicas) {
+        (&self.ctx, &self.replicas)
+    }
+
+    fn common_mut(&mut self) -> (&mut OpContext, &mut Replicas, &Quorum) {
+        (&mut self.ctx, &mut self.replicas, &self.quorum)
+    }
+
+    fn is_over(&self) -> bool {
+        self.completed
+    }
+
+    fn ask(&mut self, core: &mut Core, now: Now, effects: &mut Effects<SearchDone>) -> Result<()> {
+        let nodes = self.ctx.replicas();
+        self.replicas
+            .begin(core, now, &self.ctx, Plan::SCAN, nodes.all());
+        self.advance(core, now, effects);
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        _: &mut Core,
+        _: Now,
+        node: NodeId,
+        response: Response,
+        _: &mut Effects<SearchDone>,
+    ) {
+        match response {
+            Ok(Answer::Page(page)) => self.take(node, page),
+            Ok(Answer::Refused(_)) | Err(_) => {}
+            Ok(other) => self.replicas.lose(node, unsound(node, other.name())),
+        }
+    }
+
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<SearchDone>) {
+        if self.completed {
+            return;
+        }
         if self.wanted.is_empty() {
             let found = std::mem::take(&mut self.found);
-            return self.complete(Ok(found), effects);
+            return self.end(core, Ok(found), effects);
         }
         while let Some(node) = self.replicas.next(|_| true) {
             let attempt = self.replicas.sent(node, now.mono_ms);
@@ -99,114 +142,26 @@ impl SearchOperation {
         }
         if self.replicas.is_stuck() {
             let error = self.replicas.failure(super::UNSEEN);
-            self.complete(Err(error), effects);
+            self.end(core, Err(error), effects);
         }
     }
 
-    fn complete(&mut self, result: Result<SearchDone>, effects: &mut Effects<SearchDone>) {
-        self.completed = true;
-        let outstanding = self.replicas.outstanding();
-        effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-        effects.push(Effect::Complete(result));
-    }
-}
-
-impl Coordinator for SearchOperation {
-    type Done = SearchDone;
-
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<SearchDone> {
-        let nodes = self.ctx.replicas();
-        self.replicas
-            .begin(core, now, &self.ctx, Plan::SCAN, nodes.all());
-        let mut effects = Effects::new();
-        self.advance(now, &mut effects);
-        effects
-    }
-
-    fn handle_response(
+    fn restart(
         &mut self,
         core: &mut Core,
         now: Now,
-        from: (NodeId, Attempt),
-        epoch: Option<u64>,
-        response: Response,
-    ) -> Effects<SearchDone> {
-        let (node, attempt) = from;
-        let mut effects = Effects::new();
-        if !self.awaits(node, attempt) {
-            return effects;
-        }
-        let replicas = &mut self.replicas;
-        effects.extend(replicas.handle_failure(core, now, &self.ctx, (node, epoch), &response));
-        match response {
-            Ok(Answer::Page(page)) => self.take(node, page),
-            Ok(Answer::Refused(_)) | Err(_) => {}
-            Ok(other) => {
-                let why = format!("node {node} responded to a scan with {}", other.name());
-                replicas.lose(node, Error::new(ErrorKind::Internal, why));
-            }
-        }
-        self.advance(now, &mut effects);
-        effects
+        effects: &mut Effects<SearchDone>,
+    ) -> Result<()> {
+        self.replicas.cancel_outstanding(effects);
+        self.ask(core, now, effects)
     }
 
-    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.replicas.arrives(now, &self.ctx, from, bytes);
+    fn timeout(&mut self) -> Error {
+        self.replicas.timeout(super::UNSEEN)
     }
 
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<SearchDone> {
-        let mut effects = Effects::new();
-        let epoch = self.ctx.view.ordinal();
-        if view.ordinal() <= epoch
-            || self.completed
-            || !self.replicas.want_view(epoch) && self.ctx.goes_on_under(view, core.home())
-        {
-            return effects;
-        }
-        if self.ctx.move_to(view, core.home()) {
-            let outstanding = self.replicas.outstanding();
-            effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
-            effects.extend(self.start(core, now));
-        } else {
-            self.complete(Err(self.ctx.bucket_deleted()), &mut effects);
-        }
-        effects
-    }
-
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<SearchDone> {
-        let mut effects = Effects::new();
-        if self.completed {
-            return effects;
-        }
-        if now.mono_ms >= self.ctx.deadline_ms {
-            let error = self.replicas.timeout(super::UNSEEN);
-            self.complete(Err(error), &mut effects);
-        } else {
-            self.replicas.handle_timer(core, now, &Quorum::none());
-            self.advance(now, &mut effects);
-        }
-        effects
-    }
-
-    fn next_wake_ms(&self) -> Option<u64> {
-        let soonest = self.replicas.next_wake_ms().unwrap_or(u64::MAX);
-        (!self.completed).then(|| soonest.min(self.ctx.deadline_ms))
-    }
-
-    fn is_finished(&self) -> bool {
-        self.completed
-    }
-
-    fn is_idle(&self) -> bool {
-        !self.replicas.any_in_flight()
-    }
-
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        !self.completed && self.replicas.expects(node, attempt)
-    }
-
-    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
-        self.completed = true;
-        self.replicas.outstanding().collect()
+    fn stop(&mut self, _: &mut Core, effects: &mut Effects<SearchDone>) -> bool {
+        self.replicas.cancel_outstanding(effects);
+        !std::mem::replace(&mut self.completed, true)
     }
 }

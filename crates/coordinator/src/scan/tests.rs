@@ -2,6 +2,7 @@
 //! [`testing`](crate::testing).
 
 use super::*;
+use crate::Coordinator;
 use crate::attempts::READ_OVERDUE_MS;
 use crate::testing::*;
 use annulet_protocol::bucket::Mode;
@@ -13,6 +14,7 @@ use annulet_protocol::scan::{PageEntry, PageKey};
 use annulet_protocol::session::{Seen, Token};
 use annulet_protocol::timestamp::Stamp;
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 const LIMITS: PageLimits = PageLimits {
     entries: 10,

@@ -15,7 +15,8 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::lww::write::{WriteDone, WriteOperation, may_have_arrived};
 use crate::policy::admission::Class;
 use crate::sequence::{Joined, Link, ROUND, Sequence};
-use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use crate::steps::Steps;
+use crate::{Effect, Effects, Response};
 use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
@@ -257,27 +258,6 @@ impl AssignDotOperation {
         self.assigners.rank(core, now, &self.ctx, quorum);
     }
 
-    /// Asks the next node, unless a request is in flight and not slow.
-    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<AssignDotDone>) {
-        if self.completed || self.assigners.any_counts() {
-            return;
-        }
-        let may_fall_back = self.is_available() && !self.assigners.has_quota_refusal();
-        if may_fall_back && self.assigners.next(|_| true).is_none() {
-            let more = self.fallbacks.more(core, &self.ctx);
-            self.assigners.add(core, now, &self.ctx, more);
-        }
-        let next = self.assigners.next(|_| true);
-        let is_refused = self.assigners.is_refused_by_all_reachable(core);
-        if let Some(node) = next.filter(|_| !is_refused) {
-            return self.send(core, node, now, effects);
-        }
-        if is_refused || self.assigners.is_stuck() {
-            let error = self.assigners.failure(NOBODY);
-            self.fail(error, effects);
-        }
-    }
-
     fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<AssignDotDone>) {
         // At `available`, any attempt may be duplicated on another node.
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
@@ -309,20 +289,23 @@ impl AssignDotOperation {
         effects.push(Effect::Send(send));
     }
 
-    /// Dates the put after a node's future `closed` mark, and asks that node again.
-    /// The date is part of the op id, so the put fails instead if it may already be stored.
-    fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<AssignDotDone>) {
+    /// Dates the put after a node's future `closed` mark, so that the node is asked again. Returns
+    /// `false` if the put may already be stored, because the date is part of the op id.
+    fn restamp(&mut self, node: NodeId, closed: Stamp) -> bool {
         let mut op = self.write.op;
-        let may_be_stored = !self.doubtful.is_empty() || self.assigners.any_in_flight();
-        if may_be_stored || op.first_sent_ms > closed.millis() {
-            let error = self.assigners.failure(NOBODY);
-            return self.fail(error, effects);
+        if self.may_be_stored() || op.first_sent_ms > closed.millis() {
+            return false;
         }
         op.first_sent_ms = closed.millis() + 1;
         let bucket = self.ctx.bucket().number;
         let value = self.write.value.clone();
         self.write = Write::seal(bucket, &self.ctx.key, op, value, self.write.expires_at_ms);
         self.assigners.set(node, ReplicaState::Idle);
+        true
+    }
+
+    fn may_be_stored(&self) -> bool {
+        !self.doubtful.is_empty() || self.assigners.any_in_flight()
     }
 
     /// Whether a request to another node is in flight.
@@ -331,123 +314,91 @@ impl AssignDotOperation {
         outstanding.into_iter().any(|(other, _)| other != node)
     }
 
-    fn take(&mut self, node: NodeId, assigned: &DotAssigned, effects: &mut Effects<AssignDotDone>) {
-        let bucket = self.ctx.bucket().number;
-        let key = &self.ctx.key;
+    /// The result from the node that has assigned the dot, unless its record is corrupt.
+    fn take(&mut self, node: NodeId, assigned: &DotAssigned) -> Option<AssignDotDone> {
         self.assigners.set(node, ReplicaState::Done);
-        let record = match Siblings::unseal(bucket, key, &assigned.record) {
-            Ok(record) => record,
+        match Siblings::unseal(self.ctx.bucket().number, &self.ctx.key, &assigned.record) {
+            Ok(record) => Some(AssignDotDone {
+                assigner: node,
+                op: self.write.op,
+                record: record.with_value(&self.write.op, self.write.value.clone()),
+                is_listed: !assigned.unlisted,
+            }),
             Err(error) => {
-                self.doubtful.push(node);
-                let why = format!("node {node} responded to a put with a corrupt record: {error}");
-                return self
-                    .assigners
-                    .lose(node, Error::new(ErrorKind::Internal, why));
+                self.doubt(
+                    node,
+                    format!("node {node} responded to a put with a corrupt record: {error}"),
+                );
+                None
             }
-        };
-        let record = record.with_value(&self.write.op, self.write.value.clone());
-        self.completed = true;
-        let assigner = node;
-        let op = self.write.op;
-        effects.push(Effect::Complete(Ok(AssignDotDone {
-            assigner,
-            op,
-            record,
-            is_listed: !assigned.unlisted,
-        })));
-        // Any other node that was asked stores the same sibling and replicates it itself.
-        self.assigners.restart([]);
+        }
     }
 
-    fn fail(&mut self, error: Error, effects: &mut Effects<AssignDotDone>) {
-        if self.completed {
-            return;
-        }
-        self.completed = true;
-        let unknown = !self.doubtful.is_empty() || self.assigners.any_in_flight();
-        self.assigners.restart([]);
-        let outcome = if unknown {
-            Outcome::Unknown
-        } else {
-            Outcome::NotApplied
-        };
-        effects.push(Effect::Complete(Err(error.with_outcome(outcome))));
+    /// Gives up a node whose reply makes no sense.
+    fn doubt(&mut self, node: NodeId, why: String) {
+        self.doubtful.push(node);
+        self.assigners
+            .lose(node, Error::new(ErrorKind::Internal, why));
     }
 }
 
-impl Coordinator for AssignDotOperation {
+impl Steps for AssignDotOperation {
     type Done = AssignDotDone;
 
-    fn next_wake_ms(&self) -> Option<u64> {
-        if self.is_finished() {
-            return None;
-        }
-        let soonest = self.assigners.next_wake_ms();
-        Some(soonest.unwrap_or(u64::MAX).min(self.ctx.deadline_ms))
+    fn common(&self) -> (&OpContext, &Replicas) {
+        (&self.ctx, &self.assigners)
     }
 
-    fn is_finished(&self) -> bool {
+    fn common_mut(&mut self) -> (&mut OpContext, &mut Replicas, &Quorum) {
+        (&mut self.ctx, &mut self.assigners, &self.quorum)
+    }
+
+    fn is_over(&self) -> bool {
         self.completed
     }
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<AssignDotDone> {
-        let mut effects = Effects::new();
-        let class = Class::of_value(self.write.value.len());
-        if let Err(error) = core.admit(
-            now,
-            &self.ctx,
-            class,
-            &self.quorum,
-            self.owned.iter().copied(),
-        ) {
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        self.begin(core, now);
-        self.advance(core, now, &mut effects);
-        effects
-    }
-
-    fn handle_response(
+    fn ask(
         &mut self,
         core: &mut Core,
         now: Now,
-        from: (NodeId, Attempt),
-        epoch: Option<u64>,
+        effects: &mut Effects<AssignDotDone>,
+    ) -> Result<()> {
+        let (class, replicas) = (Class::of_value(self.write.value.len()), self.owned.iter());
+        core.admit(now, &self.ctx, class, &self.quorum, replicas.copied())?;
+        self.begin(core, now);
+        self.advance(core, now, effects);
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        core: &mut Core,
+        _: Now,
+        node: NodeId,
         response: Response,
-    ) -> Effects<AssignDotDone> {
-        let (node, attempt) = from;
-        let mut effects = Effects::new();
-        if self.completed || !self.assigners.expects(node, attempt) {
-            return effects;
-        }
-        effects.extend(self.assigners.handle_failure(
-            core,
-            now,
-            &self.ctx,
-            (node, epoch),
-            &response,
-        ));
+        effects: &mut Effects<AssignDotDone>,
+    ) {
         match response {
-            Ok(Answer::DotAssigned(assigned)) => self.take(node, &assigned, &mut effects),
-            Ok(Answer::Refused(refusal)) => {
-                if let Some(closed) = refusal.closed {
-                    self.restamp(node, closed, &mut effects);
+            // Any other node that was asked stores the same sibling, and anti-entropy merges it.
+            Ok(Answer::DotAssigned(assigned)) => {
+                if let Some(done) = self.take(node, &assigned) {
+                    self.end(core, Ok(done), effects);
                 }
-                if refusal.kind == RefusalKind::Conflict {
-                    // The other replicas would refuse too, now or soon.
+            }
+            Ok(Answer::Refused(refusal)) => {
+                let is_closed = refusal.closed.is_some_and(|at| !self.restamp(node, at));
+                // The other replicas would report a conflict too, now or soon.
+                if is_closed || refusal.kind == RefusalKind::Conflict {
                     let error = self.assigners.failure(NOBODY);
-                    self.fail(error, &mut effects);
+                    self.end(core, Err(error), effects);
                 }
             }
             Ok(other) => {
-                self.doubtful.push(node);
-                let why = format!(
-                    "node {node} sent an unexpected response to a put: {}",
-                    other.name()
+                let name = other.name();
+                self.doubt(
+                    node,
+                    format!("node {node} sent an unexpected response to a put: {name}"),
                 );
-                self.assigners
-                    .lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {
                 if may_have_arrived(&failure) && !fault!(core, OutcomeGuessed) {
@@ -455,71 +406,60 @@ impl Coordinator for AssignDotOperation {
                 }
             }
         }
-        self.advance(core, now, &mut effects);
-        effects
     }
 
-    fn handle_view(
+    /// Asks the next node, unless a request is in flight and not slow.
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<AssignDotDone>) {
+        if self.completed || self.assigners.any_counts() {
+            return;
+        }
+        let may_fall_back = self.is_available() && !self.assigners.has_quota_refusal();
+        if may_fall_back && self.assigners.next(|_| true).is_none() {
+            let more = self.fallbacks.more(core, &self.ctx);
+            self.assigners.add(core, now, &self.ctx, more);
+        }
+        let next = self.assigners.next(|_| true);
+        let is_refused = self.assigners.is_refused_by_all_reachable(core);
+        if let Some(node) = next.filter(|_| !is_refused) {
+            return self.send(core, node, now, effects);
+        }
+        if is_refused || self.assigners.is_stuck() {
+            let error = self.assigners.failure(NOBODY);
+            self.end(core, Err(error), effects);
+        }
+    }
+
+    fn restart(
         &mut self,
         core: &mut Core,
         now: Now,
-        view: &Arc<View>,
-    ) -> Effects<AssignDotDone> {
-        let mut effects = Effects::new();
-        let epoch = self.ctx.view.ordinal();
-        if view.ordinal() <= epoch || self.completed {
-            return effects;
-        }
-        if !self.assigners.want_view(epoch) && self.ctx.goes_on_under(view, core.home()) {
-            return effects;
-        }
+        effects: &mut Effects<AssignDotDone>,
+    ) -> Result<()> {
         let outstanding = self.assigners.outstanding().map(|(node, _)| node);
         self.doubtful.extend(outstanding);
-        if !self.ctx.move_to(view, core.home()) {
-            self.fail(self.ctx.bucket_deleted(), &mut effects);
-            return effects;
-        }
         let replicas = self.ctx.replicas();
-        match self.ctx.quorum(Side::Write, &replicas) {
-            Ok(quorum) => self.quorum = quorum,
-            Err(error) => {
-                self.fail(error, &mut effects);
-                return effects;
-            }
-        }
+        self.quorum = self.ctx.quorum(Side::Write, &replicas)?;
         self.owned = replicas.all().collect();
         self.fallbacks = FallbackList::default();
         self.begin(core, now);
-        self.advance(core, now, &mut effects);
-        effects
+        self.advance(core, now, effects);
+        Ok(())
     }
 
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<AssignDotDone> {
-        let mut effects = Effects::new();
-        if self.completed {
-            return effects;
-        }
-        if now.mono_ms >= self.ctx.deadline_ms {
-            let error = self.assigners.timeout(NOBODY);
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        self.assigners.handle_timer(core, now, &self.quorum);
-        self.advance(core, now, &mut effects);
-        effects
+    fn timeout(&mut self) -> Error {
+        self.assigners.timeout(NOBODY)
     }
 
-    fn is_idle(&self) -> bool {
-        !self.assigners.any_in_flight()
+    fn outcome(&self) -> Option<Outcome> {
+        Some(if self.may_be_stored() {
+            Outcome::Unknown
+        } else {
+            Outcome::NotApplied
+        })
     }
 
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        !self.completed && self.assigners.expects(node, attempt)
-    }
-
-    fn cancel(&mut self, _: &mut Core) -> Vec<(NodeId, Attempt)> {
-        self.completed = true;
+    fn stop(&mut self, _: &mut Core, _: &mut Effects<AssignDotDone>) -> bool {
         self.assigners.restart([]);
-        Vec::new()
+        !std::mem::replace(&mut self.completed, true)
     }
 }

@@ -14,6 +14,7 @@ use super::{Change, Fallbacks, Order, WriteDone, WriteOperation};
 use crate::attempts::ReplicaState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
+use crate::steps::Steps;
 use crate::time::own_writes::Successor;
 use crate::{Attempt, Effects, Response};
 use annulet_protocol::ids::NodeId;
@@ -157,7 +158,7 @@ impl WriteOperation {
         if matches!(self.ctx.level, Level::One | Level::Available) {
             return false;
         }
-        self.fail(core, Error::new(ErrorKind::Unavailable, why), effects);
+        self.end(core, Err(Error::new(ErrorKind::Unavailable, why)), effects);
         true
     }
 
@@ -246,18 +247,14 @@ impl WriteOperation {
         above: Stamp,
         effects: &mut Effects<WriteDone>,
     ) {
-        self.uncertain |=
-            self.is_stored() || self.replicas.any_in_flight() || self.fallbacks.any_asked();
+        self.uncertain = self.may_be_stored();
         let key_id = self.ctx.key_id;
         let sequence = self.ctx.op.sequence;
         core.clock.observe(key_id, above, now);
         // A client's writes of one key must keep the order of its calls.
         if self.restamps.count == RESTAMPS_MAX || core.clock.is_overtaken(key_id, sequence) {
-            return self.fail(
-                core,
-                Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE),
-                effects,
-            );
+            let error = Error::new(ErrorKind::Unavailable, FROM_THE_FUTURE);
+            return self.end(core, Err(error), effects);
         }
         self.restamps.count += 1;
         self.restamps.lookup = None;

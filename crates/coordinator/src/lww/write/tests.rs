@@ -9,6 +9,7 @@ use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::placement::{Joint, RegionTable};
 use annulet_protocol::view::{Member, View};
 use std::assert_matches;
+use std::sync::Arc;
 
 mod forward;
 mod hints;

@@ -3,6 +3,8 @@
 use super::*;
 use annulet_protocol::message::Refusal;
 use annulet_protocol::size_limit::{BYTES_MIN, SizeLimit};
+use annulet_protocol::view::View;
+use std::sync::Arc;
 
 fn recovering(evicts: bool) -> Rig<ReadOperation> {
     let mut view = View::clone(&view(1));

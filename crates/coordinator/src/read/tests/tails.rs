@@ -4,6 +4,8 @@ use super::*;
 use crate::client::{Heard, Home};
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::message::Load;
+use annulet_protocol::view::View;
+use std::sync::Arc;
 
 /// A client that has received 300 replies, each after `took_us`.
 fn warmed_up(took_us: u64) -> Core {

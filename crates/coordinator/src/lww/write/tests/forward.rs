@@ -5,6 +5,7 @@ use crate::client::Home;
 use crate::testing::regional_view;
 use annulet_protocol::ids::Incarnation;
 use std::assert_matches;
+use std::sync::Arc;
 
 fn core_in(region: &str, homes: &[&str]) -> Core {
     let view = regional_view(homes);

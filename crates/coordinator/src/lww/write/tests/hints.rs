@@ -4,6 +4,7 @@ use super::*;
 use crate::Outgoing;
 use crate::attempts::WRITE_OVERDUE_MS;
 use std::assert_matches;
+use std::sync::Arc;
 
 fn wide(level: Level) -> Rig<WriteOperation> {
     put_by(core_of(wide_view()), level)

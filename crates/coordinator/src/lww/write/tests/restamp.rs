@@ -41,10 +41,11 @@ fn answer_write(rig: &mut Rig<WriteOperation>, node: u64, response: Response) {
     rig.respond_to(node, first.unwrap().attempt, 1, response);
 }
 
-fn has_yielded(rig: &Rig<WriteOperation>) -> bool {
-    let done = rig.done.as_ref().map(|done| done.as_ref().unwrap());
+/// Whether the put has failed without taking a new timestamp.
+fn has_given_up(rig: &Rig<WriteOperation>) -> bool {
+    let error = rig.done.as_ref().and_then(|done| done.as_ref().err());
     let stamps: BTreeSet<_> = records(rig).iter().map(|one| one.head.version).collect();
-    done.is_some_and(|done| done.superseded == Some(delete().0.version)) && stamps.len() == 1
+    error.is_some_and(|error| error.message().contains("was deleted")) && stamps.len() == 1
 }
 
 #[test]
@@ -56,15 +57,15 @@ fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
     rig.answer(1, Answer::FoundHead(records(&rig)[0].head));
     assert_eq!(rig.done, None, "replica 1 lacks the higher version");
     rig.answer(2, Answer::FoundHead(head));
-    assert!(has_yielded(&rig));
+    assert!(has_given_up(&rig));
     for response in [Ok(WRITTEN), Err(unanswered())] {
         let mut rig = after_a_delete();
         answer_write(&mut rig, 3, response);
-        assert!(has_yielded(&rig));
+        assert!(has_given_up(&rig));
     }
     let mut rig = after_a_delete();
     rig.pass(TIMEOUT_MS / 2);
-    assert!(has_yielded(&rig));
+    assert!(has_given_up(&rig));
 }
 
 #[test]
@@ -93,7 +94,7 @@ fn a_put_does_not_pass_a_delete_because_its_clock_was_set_back() {
     rig.now.wall_ms -= 10_000;
     rig.answer(2, superseded);
     rig.answer(2, Answer::FoundHead(head));
-    assert!(has_yielded(&rig));
+    assert!(has_given_up(&rig));
 }
 
 #[test]
