@@ -180,8 +180,14 @@ class Tour:
                     caller.request("GET", path, headers=headers)
                     printed.append({"(response)": json.load(caller.getresponse())})
                 send_refused_command(printed[0]["redis_url"])
-                caller.request("GET", "/metrics", headers=headers)
-                self.record_metrics(caller.getresponse().read().decode())
+
+                def counted() -> str | None:
+                    """The gateway counts a command after it has sent the reply."""
+                    caller.request("GET", "/metrics", headers=headers)
+                    text = caller.getresponse().read().decode()
+                    return text if "redis_refusals_total{" in text else None
+
+                self.record_metrics(wait_for("the refusal to be counted", counted))
             self.record("gateway", printed)
 
     def ui(self) -> None:
@@ -358,10 +364,8 @@ def send_refused_command(redis_url: str) -> None:
     with socket.create_connection(address, PATIENCE) as connection, connection.makefile() as lines:
         connection.sendall(f"AUTH {TOKEN}\r\n".encode())
         assert lines.readline().startswith("+OK")
-        # The second reply shows that the first one has been counted.
-        for _ in range(2):
-            connection.sendall(b"XADD stream * field value\r\n")
-            assert lines.readline().startswith("-")
+        connection.sendall(b"XADD stream * field value\r\n")
+        assert lines.readline().startswith("-")
 
 
 def probe(cluster: Cluster, path: str) -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import redis
 
-from harness import Cluster
+from harness import Cluster, wait_for
 from load import await_increase, repeating
 from servers import SEED, Server, create_bucket, run_gateway
 from wire import connect, without_location
@@ -150,9 +150,10 @@ def test_each_missing_feature_and_unwatched_key_is_logged_and_counted(gateway: S
     scripts = [["EVAL", f"return redis.call('{name}', KEYS[1])", "1", "k"] for name in names]
     with connect(gateway) as pipeline:
         pipeline([*scripts, *scripts, ["WATCH", "a"], ["MULTI"], ["INCR", "b"], ["EXEC"], ["PING"]])
-        pipeline([["PING"]])
-    assert gateway.metric("refusals_total{.*}") == 7
-    log = gateway.log.with_suffix(".err").read_text()
+    wait_for("seven refusals", lambda: gateway.metric("refusals_total{.*}") == 7)
+    errors = gateway.log.with_suffix(".err")
+    wait_for("the last refusal in the log", lambda: "watched key" in errors.read_text())
+    log = errors.read_text()
     assert [log.count(text) for text in [*names, "watched key"]] == [1, 1, 1, 1]
 
 
