@@ -236,7 +236,7 @@ mod tests {
     fn invalid_options_are_rejected() {
         let wrong = Request {
             mode: Some("weak".into()),
-            op_id: Some("nobody".into()),
+            op_id: Some("malformed".into()),
             page_entries: Some(-1),
             ..Request::default()
         };
